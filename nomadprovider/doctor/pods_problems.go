@@ -15,11 +15,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 )
 
-// A check tells mostProblems apart. It names mostWorkloads for each, and mostPods for each of those.
+// Each namespace can add mostProblems to a check, so that it hides none of another. The check names mostWorkloads for
+// each problem, and mostPods for each of those.
 const mostProblems, mostWorkloads, mostPods = 50, 20, 3
 
 // podProblems has the pods that have a problem, by the name of the check.
-type podProblems map[string]map[podProblem]workloads
+type podProblems map[string]podCheck
+
+type podCheck struct {
+	problems map[podProblem]workloads
+	added    map[string]int // the number of problems, by the namespace that had them first
+}
 
 type podProblem struct{ text, fix string }
 
@@ -27,15 +33,17 @@ type podProblem struct{ text, fix string }
 type workloads map[string][]string
 
 func (p podProblems) add(pod *corev1.Pod, what, text, fix string) {
-	if p[what] == nil {
-		p[what] = map[podProblem]workloads{}
+	if p[what].problems == nil {
+		p[what] = podCheck{map[podProblem]workloads{}, map[string]int{}}
 	}
-	known, problem := p[what], podProblem{fmt.Sprintf("%.800s", text), printable.Line(fmt.Sprintf("%.800s", fix))}
-	if known[problem] == nil && len(known) >= mostProblems {
+	known, added := p[what].problems, p[what].added
+	problem := podProblem{fmt.Sprintf("%.800s", text), printable.Line(fmt.Sprintf("%.800s", fix))}
+	if known[problem] == nil && added[pod.Namespace] >= mostProblems {
 		problem = podProblem{"they have further problems", describePod}
 	}
 	if known[problem] == nil {
 		known[problem] = workloads{}
+		added[pod.Namespace]++
 	}
 	workload := workloadOf(pod)
 	known[problem][workload] = append(known[problem][workload], pod.Name)
@@ -72,8 +80,8 @@ func joinFirst(names []string, most int) string {
 }
 
 func (p podProblems) checks() (checks []report.Check) {
-	for what, problems := range p {
-		for problem, pods := range problems {
+	for what, check := range p {
+		for problem, pods := range check.problems {
 			checks = append(checks, report.Check{
 				Where: atKubernetes, What: what, Result: report.Warn, Found: pods.String(), Breaks: problem.text, Remedy: problem.fix,
 			})

@@ -69,3 +69,14 @@ func TestManyPodsWait(t *testing.T) {
 		t.Errorf("got %d bytes: %.3000q", len(text), text)
 	}
 }
+
+func TestOneNamespaceHidesNoReasonOfAnother(t *testing.T) {
+	found := podProblems{}
+	for i := range 2 * mostProblems {
+		found.add(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: fmt.Sprint(i)}}, "wait", fmt.Sprint(i), "")
+	}
+	found.add(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}}, "wait", "its own reason", "")
+	if got := fmt.Sprint(found.checks()); !strings.Contains(got, "1, of Pod shop/db its own reason") {
+		t.Errorf("the report lacks the reason of shop/db: %.300s", got)
+	}
+}
