@@ -31,6 +31,7 @@ type nodeValues struct {
 			} `json:"dns"`
 		} `json:"fabric"`
 	} `json:"podNetwork"`
+	Oversubscription bool `json:"oversubscription"`
 }
 
 // DecodeSome decodes the keys of a values file that the type of into has, and ignores the others.
@@ -63,12 +64,23 @@ func LoadOrValues(file string) (*Config, error) {
 	if err == nil {
 		v.addPodNetwork(c)
 		c.Complete()
+		v.addOversubscription(c)
 		err = c.Validate()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("values %s: config: %w", file, err)
 	}
 	return c, nil
+}
+
+// addOversubscription sets what the virtual nodes would learn from Nomad after install.
+func (v *nodeValues) addOversubscription(c *Config) {
+	if !v.Oversubscription {
+		return
+	}
+	for i := range c.VirtualNodes {
+		SetDefault(&c.VirtualNodes[i].MemoryOversubscription, new(true))
+	}
 }
 
 func (v *nodeValues) addPodNetwork(c *Config) {

@@ -72,3 +72,22 @@ func TestTranslateKnowsLocalClaims(t *testing.T) {
 		t.Errorf("%v\n%s%s", err, errOut, out)
 	}
 }
+
+// install writes the value oversubscription, and no setting of the virtual node.
+func TestTranslateKnowsOversubscription(t *testing.T) {
+	for text, capped := range map[string]bool{
+		"{oversubscription: true, config: {virtualNodes: [{name: a}]}}":                                false,
+		"{oversubscription: true, config: {}}":                                                         false,
+		"{oversubscription: false, config: {}}":                                                        true,
+		"{oversubscription: true, config: {virtualNodes: [{name: a, memoryOversubscription: false}]}}": true,
+	} {
+		values := t.TempDir() + "/values.yaml"
+		if err := os.WriteFile(values, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		out, errOut, err := runTranslate(t, podManifest("", ""), "-o", "notes", "--config", values)
+		if err != nil || strings.Contains(out, "hard limit") != capped {
+			t.Errorf("%s: want a hard limit: %t, got %v\n%s%s", text, capped, err, errOut, out)
+		}
+	}
+}
