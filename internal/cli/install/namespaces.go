@@ -77,7 +77,11 @@ func (k Kubectl) namespaces(ctx context.Context, nodes []corev1.Node) (checks []
 			c.Found, c.Remedy = site.Of(ns.Labels).Release()+" is not installed", "correct the label "+site.Label
 		default:
 			if !called {
-				checks, called = append(checks, k.callWebhook(ctx, kube, ns.Name)), true
+				webhook, deleted := k.callWebhook(ctx, kube, ns.Name)
+				if deleted {
+					continue
+				}
+				checks, called = append(checks, webhook), true
 			}
 			c.Result, c.Found, c.Remedy = k.inspectNamespace(ctx, kube, &ns, nodes)
 		}
@@ -108,14 +112,17 @@ func (k Kubectl) findPolicies(
 	return err
 }
 
-// callWebhook makes the API server call the webhook, with the dry run of a claim.
-func (k Kubectl) callWebhook(ctx context.Context, kube kubernetes.Interface, namespace string) report.Check {
+// callWebhook makes the API server call the webhook, with the dry run of a claim. That is impossible if the namespace
+// has been deleted meanwhile.
+func (k Kubectl) callWebhook(
+	ctx context.Context, kube kubernetes.Interface, namespace string,
+) (_ report.Check, deleted bool) {
 	webhook, err := findWebhook(ctx, kube, k.site)
 	if err == nil {
 		err = k.findPolicies(ctx, kube, webhook)
 	}
 	if apierrors.IsNotFound(err) {
-		return check(Name, "webhook", "", err, "upgrade the Helm chart")
+		return check(Name, "webhook", "", err, "upgrade the Helm chart"), false
 	}
 	_, err = kube.CoreV1().PersistentVolumeClaims(namespace).Create(ctx, &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "status-"},
@@ -126,11 +133,14 @@ func (k Kubectl) callWebhook(ctx context.Context, kube kubernetes.Interface, nam
 			},
 		},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	if apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
+		return report.Check{}, true
+	}
 	if err != nil && !apierrors.IsInternalError(err) { // for example a quota
-		return report.Check{Where: Name, What: "webhook", Result: report.Unknown, Found: err.Error()}
+		return report.Check{Where: Name, What: "webhook", Result: report.Unknown, Found: err.Error()}, false
 	}
 	return check(Name, "webhook", "the API server reaches it", err,
-		"open the port of the webhook for the API server (docs/install/platforms.md#ports), or set hostNetwork: true")
+		"open the port of the webhook for the API server (docs/install/platforms.md#ports), or set hostNetwork: true"), false
 }
 
 // inspectNamespace lists the pods and claims that the label has not changed, because they are older.
