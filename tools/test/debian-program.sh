@@ -1,6 +1,6 @@
 #!/bin/sh
-# debian-program.sh SUITE PACKAGE unpacks a package of another Debian release, with its libraries, into the current
-# directory. After that, "./run usr/bin/PROGRAM" runs a program of it. The machine's packages do not change.
+# debian-program.sh SUITE PACKAGE... unpacks packages of another Debian release, with their libraries, into the current
+# directory. After that, "./run usr/bin/PROGRAM" runs one of their programs. The machine's packages do not change.
 set -eu
 
 [ ! -x run ] || exit 0
@@ -14,6 +14,8 @@ cat >run <<END
 #!/bin/sh
 program='$PWD'/\$1
 shift
+# nft loads the extensions of iptables, which must be of its own release.
+export XTABLES_LIBDIR='$(echo "$PWD"/usr/lib/*-linux-gnu)/xtables'
 exec '$loader' --library-path '${loader%/*}:$(echo "$PWD"/usr/lib/*-linux-gnu)' "\$program" "\$@"
 END
 chmod +x run

@@ -34,7 +34,7 @@ func Suites() []Suite {
 	return []Suite{Debian12, Debian13}
 }
 
-// Root returns a directory with the suite's package nftables and its dependencies. It downloads them once.
+// Root returns a directory with the suite's nftables, iptables and their dependencies. It downloads them once.
 func (s Suite) Root(t testing.TB) string {
 	t.Helper()
 	need.Machine(t)
@@ -44,7 +44,7 @@ func (s Suite) Root(t testing.TB) string {
 		t.Fatal(err)
 	}
 	repository := filepath.Dir(string(module))
-	get := exec.Command("flock", ".", repository+"/tools/test/debian-program.sh", string(s), "nftables")
+	get := exec.Command("flock", ".", repository+"/tools/test/debian-program.sh", string(s), "nftables", "iptables")
 	get.Dir = repository + "/.dev/test-cache/nft-" + string(s)
 	if err := os.MkdirAll(get.Dir, 0o755); err != nil {
 		t.Fatal(err)
