@@ -14,7 +14,7 @@ QUIET_STAGE := e2e-quiet,unit-race test-netbridge-short,test-burst-short,e2e-sca
 # The longest lanes come first.
 BUSY_STAGE := e2e-clusters e2e-fleet e2e-heavy e2e-storage test-dev e2e-upgrade
 LAST_STAGE := e2e-alone,netbridge-alone
-# These do not fit into the 50 minutes of CI.
+# These are too long for CI.
 LONG_STAGE := install-steps e2e-long dev-install test-apps-short
 
 PLAN_short := 'lint-quick' '$(MAIN_STAGE)'

@@ -28,10 +28,10 @@ func TestUrgentFirst(t *testing.T) {
 		r.OK(fmt.Sprint("client \x1b", i), "driver", "healthy")
 	}
 	var fine, folded, all strings.Builder
-	_ = r.WriteFolded(&fine, "--all")
+	_ = r.WriteFolded(&fine, "--all") // writes to memory do not fail
 	r.Add(Check{Where: "a", What: "x", Result: Unknown}, Check{Where: "client b", What: "y", Result: Warn},
 		Check{Where: "client c", What: "y", Result: Warn}, Check{Where: "client c", What: "z", Result: Fail})
-	_, _ = r.WriteFolded(&folded, "--all"), r.WriteUrgentFirst(&all)
+	_, _ = r.WriteFolded(&folded, "--all"), r.WriteUrgentFirst(&all) // writes to memory do not fail
 	const (
 		problems = `^client c\n +fail +z\s+client b, c\n +warn +y\s+a\n +unknown +x\s+`
 		counts   = `checks that are ok .--all.*\n( +1  client \\x1b\d\n){8} +492  others\n\n`

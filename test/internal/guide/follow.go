@@ -83,5 +83,5 @@ func (t terminal) start(s Step) (stop func()) {
 		out, err := os.ReadFile(log)
 		return errors.Join(err, s.Check(string(out)))
 	})
-	return func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+	return func() { _, _ = cmd.Process.Kill(), cmd.Wait() } // it may have ended, and Wait reports the kill
 }
