@@ -58,12 +58,18 @@ func (a *Agent) linkRootImage(ctx context.Context, m *podVM, v *agentapi.VM, bas
 func (a *Agent) linkImage(
 	ctx context.Context, m *podVM, log string, i *agentapi.Image, link string, sizeMB int64,
 ) (linked bool, err error) {
+	isRoot := link == vmspec.Image
 	if link = m.path(link); !exists(link) {
 		events := a.runs.pullEvents(log)
 		cache := a.vms.images.For(diskunpack.Request{Disk: diskSize(sizeMB), Events: events})
 		image, err := a.getImage(ctx, cache, i, events)
 		if image != nil {
 			defer image.Close()
+		}
+		if err == nil && isRoot {
+			err = checkDiskArch(image, i.Source)
+		}
+		if err == nil && image != nil {
 			err = vmimage.Link(image.Name(), link)
 		}
 		if err != nil {
@@ -116,6 +122,9 @@ func (a *Agent) copyImage(
 		image.Logins = []inputs.Login{{Username: i.Username, Password: i.Password}}
 	}
 	id, err := a.runs.Images.Get(ctx, image, events)
+	if err == nil {
+		err = a.checkImageArch(ctx, id)
+	}
 	if err != nil {
 		return nil, err
 	}

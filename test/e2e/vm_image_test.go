@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/efidisk"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -229,6 +230,16 @@ func TestVirtualMachineImageErrors(t *testing.T) {
 	ns := namespace(t, kube)
 	web := httptest.NewServer(http.FileServer(http.Dir(devcluster.VMImageDir)))
 	defer web.Close()
+	armDisk := efidisk.New(t, "BOOTAA64.EFI")
+	armServer := httptest.NewServer(http.FileServer(http.Dir(filepath.Dir(armDisk))))
+	defer armServer.Close()
+	armImage := "disks.example.org/" + ns + "-arm:1"
+	onClientMachine(t, `cd "$1"; tar -cf layer.tar -T /dev/null
+		printf '{"architecture": "arm64", "os": "linux", "config": {}, "rootfs": {"type": "layers", "diff_ids": ["sha256:%.64s"]}}' \
+			"$(sha256sum layer.tar)" >config.json
+		printf '[{"Config": "config.json", "RepoTags": ["%s"], "Layers": ["layer.tar"]}]' "$2" >manifest.json
+		tar -c * | docker load`, t.TempDir(), armImage)
+	defer onClientMachine(t, `docker rmi "$1"`, armImage)
 	pods := map[string]*corev1.Pod{}
 	cases := []struct {
 		name string
@@ -251,6 +262,8 @@ func TestVirtualMachineImageErrors(t *testing.T) {
 				corev1.ResourceEphemeralStorage: resource.MustParse("8Mi"),
 			}
 		}, []string{"more than the disk's 8 MiB when it is unpacked", "ephemeral-storage"}},
+		{"arm-disk", fromDisk(armServer.URL + "/" + filepath.Base(armDisk)), []string{"boot loader is for arm64"}},
+		{"arm-image", fromDisk(armImage), []string{"the container image is for arm64"}},
 		{"no-image", fromDisk("127.0.0.1:1/none/none:1"), []string{"connection refused"}},
 		{"private", fromDisk(strings.Replace(web.URL, "127.0.0.1", "localhost", 1) + "/demo.img"),
 			[]string{"is not public", "hostAccess.imageHosts"}},
