@@ -53,6 +53,8 @@ var operators = []string{
 func (b *builder) placement() {
 	if client := b.in.Node.Client; client != "" {
 		b.constrain(api.Constraint{LTarget: "${node.unique.id}", Operand: "=", RTarget: client})
+	} else {
+		b.requireArchitecture()
 	}
 	for _, r := range b.placementRules(AnnotationConstraints) {
 		if r.Weight != nil {
