@@ -35,12 +35,17 @@ type virtualNode struct {
 	set *clientnodes.Set
 	// views has one entry for each name that a Node can have. The pool comes first.
 	views []view
+	// preemption is nil unless the priority of the jobs depends on it.
+	preemption *nomadclients.Preemption
 }
 
 // newVirtualNode uses o.Node for the pool, and the rest of o only with nodePerClient.
 func newVirtualNode(o clientnodes.Options, clients *nomadclients.Clients) *virtualNode {
+	if o.Node.Config.HasSafePriority() {
+		o.Node.Preemption = &nomadclients.Preemption{Clients: clients}
+	}
 	o.Pool = node.New(o.Node)
-	v := &virtualNode{config: o.Node.Config, pool: o.Pool}
+	v := &virtualNode{config: o.Node.Config, pool: o.Pool, preemption: o.Node.Preemption}
 	if v.config.NodePerClient {
 		v.set = clientnodes.New(o)
 	}
@@ -52,6 +57,9 @@ func newVirtualNode(o clientnodes.Options, clients *nomadclients.Clients) *virtu
 
 // adopt finds the Nodes of the clients. It returns false if ctx ends first.
 func (v *virtualNode) adopt(ctx context.Context, ctrl *pods.Controller, log hclog.Logger) bool {
+	if v.preemption != nil {
+		v.preemption.Read(ctx) // before the first job
+	}
 	for v.set != nil && ctx.Err() == nil {
 		err := v.set.Adopt(ctx, ctrl)
 		if err == nil {
@@ -65,6 +73,9 @@ func (v *virtualNode) adopt(ctx context.Context, ctrl *pods.Controller, log hclo
 
 // run keeps the Nodes up to date until ctx ends.
 func (v *virtualNode) run(ctx context.Context) error {
+	if v.preemption != nil {
+		go v.preemption.Run(ctx)
+	}
 	if v.set == nil {
 		return v.pool.Run(ctx)
 	}

@@ -192,7 +192,7 @@ func (b *builder) newJob() {
 		ID:          &id,
 		Name:        new(b.pod.Namespace + "/" + b.pod.Name),
 		Type:        new(api.JobTypeBatch),
-		Priority:    new(priority(b.pod.Spec.Priority)),
+		Priority:    new(cmp.Or(b.in.Node.Priority, priority(b.pod.Spec.Priority))),
 		Datacenters: slices.Clone(b.in.Node.Datacenters),
 		UI:          &api.JobUIConfig{Description: b.description()},
 		TaskGroups:  []*api.TaskGroup{b.group},

@@ -166,6 +166,8 @@ type NodeProfile struct {
 	Agent int
 	// NewestAgent is the highest version among the agents of the whole pool, also on clients that are not ready.
 	NewestAgent int
+	// Priority is the Nomad priority of all jobs of all pods. With 0, it follows the priority of each pod.
+	Priority int
 	// PodsPerClient is the maximum number of the node's pods on one client, or 0 for no limit.
 	PodsPerClient int
 	// ProcessLimit is the maximum number of processes and threads in a container. 0 or less means no limit.

@@ -10,6 +10,7 @@ handler: nomad-vm
 scheduling:
   nodeSelector:
     type: virtual-kubelet
+    runtime.nomad-kubelet.io/nomad-vm: "true"
   tolerations:
     - key: nomad-kubelet.io/provider
       operator: Equal

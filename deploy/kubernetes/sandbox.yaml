@@ -14,6 +14,7 @@ overhead:
 scheduling:
   nodeSelector:
     type: virtual-kubelet
+    runtime.nomad-kubelet.io/nomad-sandbox: "true"
   tolerations:
     - key: nomad-kubelet.io/provider
       operator: Equal

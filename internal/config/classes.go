@@ -2,6 +2,7 @@ package config
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -41,4 +42,25 @@ func (n *VirtualNode) HasSandbox() bool {
 		}
 	}
 	return false
+}
+
+// LabelledRuntimes returns the runtimes for which the Nodes have a label, by their class: those that only some clients
+// may have, and those whose label the chart's RuntimeClasses select.
+func (n *VirtualNode) LabelledRuntimes() map[string]translate.Runtime {
+	all := n.allRuntimes()
+	maps.DeleteFunc(all, func(class string, r translate.Runtime) bool {
+		return !r.Sandbox && r.Driver != translate.DriverQemu && !slices.Contains(ChartClasses, class)
+	})
+	return all
+}
+
+// NewClientRuns reports whether a client that an autoscaler adds can run the pods of a RuntimeClass.
+func (n *VirtualNode) NewClientRuns(class string) bool {
+	if n.Autoscale == nil {
+		return false
+	}
+	offered, key := n.Autoscale.RuntimeClasses, n.RuntimeOf(class)
+	return key == "" || offered == nil || slices.ContainsFunc(*offered, func(name string) bool {
+		return name == key || n.Site().Object(name) == key || name == n.Site().Object(key)
+	})
 }

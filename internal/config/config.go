@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -34,6 +35,9 @@ type Config struct {
 	VirtualNodes []VirtualNode `json:"virtualNodes"`
 	// NodeLabels is a map of additional labels for all virtual nodes. The labels of a virtual node take precedence.
 	NodeLabels map[string]string `json:"nodeLabels,omitempty"`
+	// NomadPriority is the priority of all pods' jobs in Nomad (docs/scale/priority.md): a number from 1 to 99, or safe,
+	// with which no pod evicts a Nomad job. A new installation gets safe. Default: it follows each pod's PriorityClass.
+	NomadPriority *intstr.IntOrString `json:"nomadPriority,omitempty"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
 	// WebhookAddress is the HOST:PORT of the admission webhook for labelled namespaces (docs/pods/namespaces.md). The Helm
@@ -147,6 +151,8 @@ type VirtualNode struct {
 	// PodsPerClient is the maximum number of this Node's pods on one Nomad client. Each client adds it to the Node's
 	// capacity.
 	PodsPerClient int `json:"podsPerClient,omitempty"`
+	// NomadPriority replaces the top-level key of this name for the node's pods.
+	NomadPriority *intstr.IntOrString `json:"nomadPriority,omitempty"`
 	// ProcessLimit is the maximum number of processes and threads in each container or VM of a new pod. -1 means no limit.
 	ProcessLimit int64 `json:"processLimit,omitempty"`
 	// UnreachableAfter is how long Nomad can be unreachable before the Node becomes
@@ -215,6 +221,7 @@ func (c *Config) Complete() {
 			c.VirtualNodes[i].Labels = labels.Merge(c.Site.Labels(), c.VirtualNodes[i].Labels)
 		}
 		c.VirtualNodes[i].complete()
+		SetDefault(&c.VirtualNodes[i].NomadPriority, c.NomadPriority)
 		if len(c.NodeLabels) > 0 {
 			c.VirtualNodes[i].Labels = labels.Merge(c.NodeLabels, c.VirtualNodes[i].Labels)
 		}

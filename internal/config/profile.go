@@ -18,6 +18,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		MHzPerCore:             DefaultMHzPerCore,
 		MemoryOversubscription: n.MemoryOversubscription != nil && *n.MemoryOversubscription,
 		DefaultMemoryMB:        n.DefaultMemoryMB,
+		Priority:               n.JobPriority(false),
 		PodsPerClient:          n.PodsPerClient,
 		ProcessLimit:           n.ProcessLimit,
 		NetworkPolicies:        n.NetworkPolicies,

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // chartValues describes deploy/kubernetes/values.yaml.
@@ -68,6 +69,8 @@ func schemaOf(t reflect.Type, comments map[string]string) schema {
 	switch t {
 	case reflect.TypeFor[metav1.Duration]():
 		return schema{"type": "string", "pattern": "^(0|([0-9.]+(ns|us|ms|s|m|h))+)$"}
+	case reflect.TypeFor[intstr.IntOrString]():
+		return schema{"anyOf": []schema{{"type": "integer"}, {"type": "string"}}}
 	case reflect.TypeFor[metav1.Time]():
 		return schema{"type": "string"}
 	}

@@ -51,6 +51,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	c.validateSite(bad)
+	c.validatePriorities(bad)
 	c.Kubelet.validate(bad)
 	c.DiskPressure.validate(bad)
 	seen := map[string]bool{}

@@ -192,11 +192,30 @@ func (c *controller) checkNode(pod *corev1.Pod, n *Node) *refusal {
 	for _, name := range n.NodeNames() {
 		if node, err := c.nodes.Get(name); err == nil {
 			if r = checkFit(pod, n, node); r == nil {
-				return nil
+				return c.checkRuntime(pod, n)
 			}
 		}
 	}
 	return r
+}
+
+// checkRuntime refuses a sandbox or VM that could get a Node without its runtime. The toleration opens all Nodes, and
+// an existing pod can get no node selector.
+func (c *controller) checkRuntime(pod *corev1.Pod, n *Node) *refusal {
+	rules := n.rules()
+	rules.Registered = func() (nodes []corev1.Node) {
+		for _, name := range n.NodeNames() {
+			// A lost or drained client must not stop the bursts to the others.
+			if node, err := c.nodes.Get(name); err == nil && checkFit(pod, n, node) == nil {
+				nodes = append(nodes, *node)
+			}
+		}
+		return nodes
+	}
+	if f := rules.Strays(pod); f != nil {
+		return refuseForNow(string(f.Rule), "%s", f)
+	}
+	return nil
 }
 
 // rules returns the rules that bursting shares with the label.

@@ -147,6 +147,7 @@ func (d *Doctor) may(ctx context.Context, p permission, verb string) (bool, erro
 // runtimeClasses checks that each configured RuntimeClass exists.
 func (d *Doctor) runtimeClasses(ctx context.Context, r *report.Report) {
 	replacedSandbox(r, d.Config.VirtualNodes)
+	d.classSelectors(ctx, r)
 	names := map[string]bool{}
 	for _, n := range d.Config.VirtualNodes {
 		for class := range n.Runtimes {

@@ -63,6 +63,8 @@ type Options struct {
 	// AsNode is a Kubernetes client that authenticates as this node's kubelet. It renews the Lease. The Node itself is
 	// written with the Kube client, because a kubelet is not allowed to set taints and some labels.
 	AsNode kubernetes.Interface
+	// Preemption is for nomadPriority: safe. Without it, Nomad is taken to preempt.
+	Preemption *nomadclients.Preemption
 	// Region is the Nomad region, from [nomadclients.Clients.Region].
 	Region string
 	// NodeIP is the IP address of this node's kubelet API.
@@ -112,6 +114,8 @@ type Node struct {
 	// adopted is the status that the Node had when this process started, or nil. The Node reports the capacity from
 	// this status until Nomad has returned its list of clients.
 	adopted *corev1.NodeStatus
+	// lastLabels are those of the last build, or of the adopted Node.
+	lastLabels map[string]string
 
 	polledServers, polledPool time.Time
 	poolUnknown               bool
@@ -201,6 +205,7 @@ func (n *Node) profile(sum *poolSummary) translate.NodeProfile {
 	defer n.mu.Unlock()
 	sum = cmp.Or(sum, &n.sum)
 	p := config.Profile(n.o.Config)
+	p.Priority = n.o.Config.JobPriority(n.o.Preemption == nil || n.o.Preemption.Possible())
 	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, sum.mhzPerCore, n.oversubscribed
 	p.KVM, p.Agent, p.NewestAgent, p.Limits = sum.kvm > 0, sum.agent, n.sum.newestAgent, n.limits
 	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, sum.nomad), n.serverVersion
@@ -272,7 +277,7 @@ func (n *Node) build() (node *corev1.Node, recheck time.Duration) {
 	node = &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        n.Name(),
-			Labels:      n.labels(sum),
+			Labels:      n.labelsLocked(sum),
 			Annotations: map[string]string{annotationProvider: "nomad"},
 		},
 		Status: status,

@@ -71,10 +71,27 @@ func labels(
 	return l
 }
 
-// labels returns the labels that do not depend on the kind of the Node.
-func (n *Node) labels(sum poolSummary) map[string]string {
-	c := &n.o.Config
-	l := labels(n.Name(), c.NodePool, n.o.Region, c.Network, sum, c.Labels)
+// labelsLocked returns the labels that do not depend on the kind of the Node, and remembers them.
+func (n *Node) labelsLocked(sum poolSummary) map[string]string {
+	if len(sum.clients) == 0 && n.grows() && n.o.Clients.Synced() {
+		n.lastLabels = nil // only a new client counts
+	}
+	n.lastLabels = n.labels(sum, n.lastLabels)
+	return maps.Clone(n.lastLabels)
+}
+
+// grows reports whether an autoscaler adds clients to the Node.
+func (n *Node) grows() bool { return n.o.Client == nil && n.o.Config.Autoscale != nil }
+
+func (n *Node) labels(sum poolSummary, last map[string]string) map[string]string {
+	c, lastArch := &n.o.Config, last[corev1.LabelArchStable]
+	withoutClients := cmp.Or(lastArch, sum.arch)
+	if n.grows() && (lastArch == "" || len(sum.clients) > 0) {
+		withoutClients = c.Autoscale.Arch
+	}
+	sum.arch = cmp.Or(commonArch(sum.clients, lastArch), withoutClients)
+	l := runtimeLabels(c, sum.clients, n.grows(), last)
+	maps.Copy(l, labels(n.Name(), c.NodePool, n.o.Region, c.Network, sum, c.Labels))
 	l[nodelabels.VirtualNode], l[nodelabels.Sandbox] = c.Name, strconv.FormatBool(c.HasSandbox())
 	return l
 }
@@ -87,7 +104,7 @@ func (n *Node) Template() *corev1.Node {
 		return nil
 	}
 	node := &corev1.Node{}
-	node.Name, node.Labels = c.Name, n.labels(poolSummary{arch: c.Autoscale.Arch})
+	node.Name, node.Labels = c.Name, n.labels(poolSummary{}, nil)
 	if c.NodePerClient { // these values are not known yet
 		node.Name, node.Labels[corev1.LabelHostname] = "-", "-"
 		node.Labels[corev1.LabelTopologyZone] = cmp.Or(node.Labels[corev1.LabelTopologyZone], "-")

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/hashicorp/nomad/api"
@@ -36,8 +37,10 @@ type poolSummary struct {
 	// sample is the first ready client, or the first client if none is ready. The Node reports this client's values
 	// for fields that cannot be summed, such as the kernel version.
 	sample nomadclients.ClientInfo
-	// arch is the most frequent architecture of the ready clients.
+	// arch is the result of [commonArch].
 	arch string
+	// clients has all members.
+	clients []nomadclients.ClientInfo
 }
 
 // summarize adds up the resources and features of a pool's clients.
@@ -52,12 +55,12 @@ func features(clients []nomadclients.ClientInfo, pool string, datacenters []stri
 	s poolSummary, ready []nomadclients.ClientInfo,
 ) {
 	s.mhzPerCore = defaultMHzPerCore
-	archs := map[string]int{}
 	mhzPerCore := int64(0)
 	for _, c := range clients {
 		if !nomadclients.InPool(c.Pool, c.Datacenter, pool, datacenters) {
 			continue
 		}
+		s.clients = append(s.clients, c)
 		if s.members++; c.Status == api.NodeStatusDown {
 			s.down++
 		}
@@ -86,15 +89,8 @@ func features(clients []nomadclients.ClientInfo, pool string, datacenters []stri
 				s.kvm++
 			}
 		}
-		archs[c.Arch]++
-		if s.arch == "" || archs[c.Arch] > archs[s.arch] {
-			s.arch = c.Arch
-		}
 	}
-	s.ready = len(ready)
-	if s.arch == "" {
-		s.arch = s.sample.Arch
-	}
+	s.ready, s.arch = len(ready), cmp.Or(commonArch(s.clients, ""), s.sample.Arch)
 	if mhzPerCore > 0 {
 		s.mhzPerCore = int(mhzPerCore)
 	}

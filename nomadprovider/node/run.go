@@ -108,7 +108,7 @@ func (n *Node) adopt(ctx context.Context) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.adopted = old.Status.DeepCopy()
+	n.adopted, n.lastLabels = old.Status.DeepCopy(), old.Labels
 	n.conditions = old.Status.DeepCopy().Conditions
 	for _, c := range old.Status.Conditions {
 		if c.Type == corev1.NodeReady {

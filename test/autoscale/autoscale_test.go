@@ -27,6 +27,7 @@ func (l *lab) test() {
 	l.expect(doctor+" >$CONFIG.out; grep clients $CONFIG.out", "adds them on demand")
 	l.expect(`sed /tokenFile/d $CONFIG >$CONFIG.admin; `+doctor+".admin | grep nomad-autoscaler", "ok .*reads all jobs")
 	l.testOversized()
+	l.testSandbox()
 	l.testJobs()
 	l.testClaim()
 }
@@ -36,6 +37,15 @@ func (l *lab) testOversized() {
 	l.expect("kubectl get events --field-selector reason=NoClientWanted", "needs more memory")
 	l.hold(0, 8*time.Second)
 	l.DeletePods()
+}
+
+// testSandbox needs an empty pool. The class selects a label that follows the clients.
+func (l *lab) testSandbox() {
+	pod := scalelab.Pod(100, 256)
+	pod.Spec.RuntimeClassName = new("nomad-sandbox")
+	l.Run(pod)
+	l.DeletePods()
+	l.reach(0)
 }
 
 func (l *lab) testJobs() {

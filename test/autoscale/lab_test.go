@@ -31,7 +31,7 @@ func up(t *testing.T, nodePerClient bool) *lab {
 	bin := testbed.Bin
 	l := &lab{bin: bin, nodePerClient: nodePerClient}
 	l.Lab = scalelab.Up(t, devcluster.Options{
-		NodePerClient: nodePerClient,
+		NodePerClient: nodePerClient, Sandbox: true,
 		Configure: func(c *config.Config) {
 			n := &c.VirtualNodes[0]
 			n.Limits = config.Limits{"cpu": 8, "memory": "8Gi", "pods": 20}

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // releasedCluster begins with the programs of the first release.
@@ -65,7 +66,14 @@ func newReleasedCluster(t *testing.T, changes ...func(*devcluster.Options)) rele
 			change(o)
 		}
 	})
+	h.useReleasedVMClass(t)
 	return releasedCluster{h, programs, sh}
+}
+
+// useReleasedVMClass removes the label that neither the charts nor the Nodes of the releases have.
+func (h *testCluster) useReleasedVMClass(t *testing.T) {
+	testbed.MustKubectl(t, h.Cluster, "", "patch", "runtimeclass", "nomad-vm", "--type=merge",
+		`-p={"scheduling": {"nodeSelector": {"runtime.nomad-kubelet.io/nomad-vm": null}}}`)
 }
 
 // install replaces the programs that match a pattern by the current ones.

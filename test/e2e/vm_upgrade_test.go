@@ -60,6 +60,7 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		o.ExtraNomadHCL += releasedAllowlist
 		o.Configure = func(c *config.Config) { c.WebhookAddress = "" } // the release lacks this key
 	})
+	h.useReleasedVMClass(t)
 	ns := namespace(t, h.kube)
 	for _, name := range []string{"saved", "data", "running", "other"} {
 		_, err := h.kube.CoreV1().PersistentVolumeClaims(ns).Create(t.Context(), newClaim(name, "64Mi"),

@@ -148,7 +148,7 @@ test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Promethe
 	$(call e2e,$@)
 
 .PHONY: test-autoscale
-test-autoscale: programs bin/autoscaler bin/prometheus ## Scale a pool with the Nomad Autoscaler (as root, not in CI)
+test-autoscale: programs bin/runsc bin/autoscaler bin/prometheus ## Scale a pool with the Nomad Autoscaler (as root, not in CI)
 	tools/test/apart.sh $(call lanes,autoscale,default) -v
 
 .PHONY: test-outage

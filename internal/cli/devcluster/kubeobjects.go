@@ -135,7 +135,7 @@ func (c *Cluster) applyObjects(ctx context.Context) error {
 func addScheduling(ctx context.Context, client kubernetes.Interface, want *nodev1.RuntimeClass) error {
 	classes := client.NodeV1().RuntimeClasses()
 	class, err := classes.Get(ctx, want.Name, metav1.GetOptions{})
-	if err != nil || class.Labels[managedBy] != fieldManager || class.Scheduling != nil || want.Scheduling == nil {
+	if err != nil || class.Labels[managedBy] != fieldManager || want.Scheduling == nil {
 		return err
 	}
 	class.Scheduling = want.Scheduling

@@ -189,17 +189,18 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id s
 		chart.AdminNomadAddress = admin
 	}
 	type settings struct {
-		Cluster      string              `json:"cluster"`
-		Kubelet      config.Kubelet      `json:"kubelet,omitzero"`
-		NodeLabels   map[string]string   `json:"nodeLabels,omitempty"`
-		Nomad        config.Nomad        `json:"nomad"`
-		Site         site.Name           `json:"site,omitempty"`
-		VirtualNodes []map[string]string `json:"virtualNodes"`
+		Cluster       string              `json:"cluster"`
+		Kubelet       config.Kubelet      `json:"kubelet,omitzero"`
+		NodeLabels    map[string]string   `json:"nodeLabels,omitempty"`
+		Nomad         config.Nomad        `json:"nomad"`
+		NomadPriority string              `json:"nomadPriority"`
+		Site          site.Name           `json:"site,omitempty"`
+		VirtualNodes  []map[string]string `json:"virtualNodes"`
 	}
 	nodes := []map[string]string{
 		{"name": name.Object(config.DefaultVirtualNode), "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
 	}
-	all := settings{name.Cluster(id), needs.Kubelet, needs.Labels, nomad, name, nodes}
+	all := settings{name.Cluster(id), needs.Kubelet, needs.Labels, nomad, config.SafePriority, name, nodes}
 	return encodeValues(chart, all)
 }
 

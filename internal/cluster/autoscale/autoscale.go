@@ -88,6 +88,8 @@ type pool struct {
 	Pool
 	peak peak
 	pods map[types.UID]*podState
+	// unreadySince is by the ID of a client; see [view.closeUnready].
+	unreadySince map[string]time.Time
 }
 
 // New returns a Scaler. [Scaler.Run] starts it.

@@ -9,12 +9,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // load is a pod, as the calculation sees it.
 type load struct {
-	pod  *corev1.Pod
-	size size
+	pod     *corev1.Pod
+	size    size
+	runtime translate.Runtime
 	// requests is what counts for the limits of the virtual node.
 	requests fleet.Requests
 	// avoids is nil for most pods.
@@ -25,6 +28,8 @@ type load struct {
 
 // bin is a client with its pods.
 type bin struct {
+	// info is nil for a new client, and for one that Nomad has forgotten.
+	info *nomadclients.ClientInfo
 	free size
 	// closed is true if the client takes no pods.
 	closed bool
@@ -45,7 +50,9 @@ func (b *bin) conflicts(l *load) bool {
 	return slices.ContainsFunc(b.loads, l.conflicts)
 }
 
-func (b *bin) takes(l *load) bool { return !b.closed && b.free.lacks(&l.size) == "" && !b.conflicts(l) }
+func (b *bin) takes(l *load) bool {
+	return !b.closed && b.free.lacks(&l.size) == "" && !b.conflicts(l) && b.runs(l)
+}
 
 // problem is the input of the calculation. Empty clients are not part of it: they are as good as new ones.
 type problem struct {

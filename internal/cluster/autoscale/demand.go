@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
@@ -72,6 +73,7 @@ func (v *view) state(pod *corev1.Pod) *podState {
 	}
 	need := podSize(pod, job)
 	st.load = load{pod: pod, size: need, requests: need.requests(), avoids: avoidanceOf(pod)}
+	st.load.runtime = in.Node.Runtimes[ptr.Deref(pod.Spec.RuntimeClassName, "")]
 	return st
 }
 

@@ -30,6 +30,7 @@ func KeeperPrefix(cluster string) string { return keeperPrefix + cluster + "-" }
 func IsKeeper(jobID string) bool { return strings.HasPrefix(jobID, keeperPrefix) }
 
 func keeperJob(cluster, client string, n translate.NodeProfile) *api.Job {
+	n.Priority = 0 // the default: with that of the pods, any job might evict the protection of the data
 	job := translate.GrowthJob(&corev1.Pod{}, client, podsize.Reservation{}, translate.Inputs{Cluster: cluster, Node: n})
 	id := KeeperPrefix(cluster) + client
 	job.ID, job.Name = &id, &id

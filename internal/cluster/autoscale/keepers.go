@@ -13,6 +13,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const (
@@ -156,6 +158,9 @@ func (s *Scaler) awaitKeeper(ctx context.Context, p Pool, client string) error {
 	if err := checkOpen(); err != nil {
 		return err
 	}
+	if err := s.checkEvictsNothing(q, p, client); err != nil {
+		return err
+	}
 	if err := s.register(ctx, p, client); err != nil {
 		return err
 	}
@@ -175,6 +180,24 @@ func (s *Scaler) awaitKeeper(ctx context.Context, p Pool, client string) error {
 			return fmt.Errorf("its job is not placed: run nomad job status %s%s", KeeperPrefix(s.Cluster), client)
 		}
 	}
+}
+
+// checkEvictsNothing keeps the author of a claim from evicting jobs through the keeper and the guard, which do not have
+// the nomadPriority of the pods.
+func (s *Scaler) checkEvictsNothing(q *api.QueryOptions, p Pool, client string) error {
+	if p.Config.NomadPriority == nil {
+		return nil
+	}
+	if alloc, err := s.allocation(q, client); alloc != "" || err != nil {
+		return err
+	}
+	both := keeperJob(s.Cluster, client, p.Profile())
+	both.Priority, both.TaskGroups[0].Count = new(config.PreemptionGap), new(2)
+	plan, _, err := s.Nomad.Jobs().Plan(both, false, (&api.WriteOptions{Namespace: q.Namespace}).WithContext(q.Context()))
+	if err == nil && len(plan.FailedTGAllocs) > 0 {
+		return errors.New("its jobs do not fit: " + translate.UnplacedReason(plan.FailedTGAllocs[translate.GroupName]))
+	}
+	return err
 }
 
 // allocation returns the ID of the active allocation of a keeper, or "".

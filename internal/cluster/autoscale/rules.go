@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +22,9 @@ import (
 
 // checkPod returns why a pod would not run on the Node of a new client, or "".
 func checkPod(pod *corev1.Pod, n *config.VirtualNode, node *corev1.Node) string {
+	if class := pod.Spec.RuntimeClassName; class != nil && !n.NewClientRuns(*class) {
+		return "autoscale.runtimeClasses lacks " + *class
+	}
 	match, key := podfit.Labels(pod, node)
 	if !match {
 		return "its Node would not match the node selector or affinity (autoscale.arch, autoscale.labels)"
@@ -36,11 +38,6 @@ func checkPod(pod *corev1.Pod, n *config.VirtualNode, node *corev1.Node) string 
 				return "the pod must run beside another pod"
 			}
 		}
-	}
-	class, offered := pod.Spec.RuntimeClassName, n.Autoscale.RuntimeClasses
-	isClass := func(name string) bool { return name == n.RuntimeOf(*class) || n.Site().Object(name) == *class }
-	if class != nil && n.RuntimeOf(*class) != "" && offered != nil && !slices.ContainsFunc(*offered, isClass) {
-		return "autoscale.runtimeClasses lacks " + *class
 	}
 	var constraints []constraint
 	_ = yaml.Unmarshal([]byte(pod.Annotations[translate.AnnotationConstraints]), &constraints) // translate has checked it

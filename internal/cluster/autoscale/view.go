@@ -44,6 +44,8 @@ type view struct {
 type client struct {
 	bin
 	kept, reachable bool
+	// broken is true for an empty client that has been unready for [startPatience].
+	broken bool
 }
 
 // look puts the pods on their clients.
@@ -61,6 +63,7 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 			}
 			v.clients[c.ID] = &client{
 				bin: bin{
+					info:   &c,
 					free:   clientSize(c, others, v.profile.MHzPerCore, p.Config.PodsPerClient),
 					closed: !c.Eligible || fleet.Unreachable(c) || s.Fleet.HasDiskPressure(c.ID),
 				},
@@ -74,6 +77,7 @@ func (s *Scaler) look(ctx context.Context, p *pool, pods []*corev1.Pod, now time
 		v.exposed++
 	}
 	s.seat(ctx, v, pods)
+	v.closeUnready()
 	return v
 }
 
@@ -153,7 +157,7 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 	if n.NodePerClient {
 		p.maxNodes = n.MaxClients
 	}
-	var present, empty, useless int
+	var present, empty, useless, broken int
 	for _, id := range slices.Sorted(maps.Keys(v.clients)) {
 		c := v.clients[id]
 		if c.reachable {
@@ -164,6 +168,8 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 			p.kept = append(p.kept, c.bin)
 		case !c.closed:
 			empty++
+		case c.broken:
+			broken++
 		case c.reachable:
 			useless++
 		}
@@ -191,12 +197,12 @@ func (s *Scaler) countPool(ctx context.Context, v *view, events map[types.UID]ev
 			events[l.pod.UID] = event{st, "ClientWanted", "A new Nomad client is wanted for virtual node " + n.Name}
 		}
 	}
-	grows := solved.clients > len(p.kept)+empty
 	if solved.clients > len(p.kept) {
-		solved.clients += useless // the autoscaler counts them as machines
+		solved.clients += useless + min(broken, mostBroken) // the autoscaler counts them as machines
 	}
+	grows := solved.clients > len(p.kept)+empty+useless+broken
 	if v.exposed > 0 {
-		solved.clients = max(solved.clients, len(p.kept)+empty+useless)
+		solved.clients = max(solved.clients, len(p.kept)+empty+useless+broken)
 	}
 	if v.peak == nil {
 		v.peak = peak{present: v.now} // the previous leader may have needed them a moment ago

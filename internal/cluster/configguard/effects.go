@@ -39,6 +39,10 @@ func relabel(n *corev1.Node, was, now config.VirtualNode) *corev1.Node {
 	maps.DeleteFunc(out.Labels, func(key, _ string) bool {
 		_, configured := was.Labels[key]
 		meta, isMeta := strings.CutPrefix(key, config.MetaLabelPrefix)
+		class, isRuntime := strings.CutPrefix(key, nodelabels.RuntimePrefix)
+		if isRuntime && now.LabelledRuntimes()[class].Driver == "" {
+			return true
+		}
 		return configured || isMeta && slices.Contains(was.ClientMeta, meta) && !slices.Contains(now.ClientMeta, meta)
 	})
 	out.Labels[nodelabels.VirtualNode], out.Labels[poolLabel] = now.Name, now.NodePool

@@ -24,7 +24,7 @@ func TestEachKeyIsJudged(t *testing.T) {
 		"existing volumes stay in use":              "volumes",
 		"moving pods back is what the key asks for": "burst",
 		"it has no effect on an existing Node":      "providerID companionImage",
-		"it applies only to new jobs": "networkPolicies policiesExemptClient sandboxAcceptsVMs limits prePull " +
+		"it applies only to new jobs": "networkPolicies policiesExemptClient sandboxAcceptsVMs limits prePull nomadPriority " +
 			"podsPerClient processLimit memoryOversubscription defaultMemoryMB clusterDNS clusterDomain hostAccess",
 	} {
 		judged = append(judged, strings.Fields(keys)...)

@@ -45,6 +45,8 @@ type ClientInfo struct {
 	Agent string
 	// LacksRuntime is true if Docker does not have our runtime. Nomad starts no agent on such a client.
 	LacksRuntime bool
+	// DockerRuntimes has the names of Docker's runtimes. It is empty if Docker has not answered since Nomad's start.
+	DockerRuntimes []string
 	// QEMU is true if the client has the qemu driver.
 	QEMU bool
 	// Drivers has the sorted names of the healthy task drivers.
@@ -85,6 +87,9 @@ func clientInfo(n *api.Node) ClientInfo {
 		Class:        n.NodeClass,
 		Meta:         n.Meta,
 		index:        n.ModifyIndex,
+	}
+	if names := n.Attributes[translate.RuntimesAttribute]; names != "" {
+		c.DockerRuntimes = strings.Split(names, ",")
 	}
 	if c.HostIP == "" {
 		c.HostIP, _, _ = net.SplitHostPort(n.HTTPAddr)

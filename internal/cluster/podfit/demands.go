@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 )
 
 // mostDemandBytes bounds the work for a pod. The rules ignore the demands beyond it. Each counts at least leastBytes.
@@ -88,7 +90,8 @@ func best(lists [][]demand, meets func(demand) answer) (top answer, cause demand
 	for i, list := range lists {
 		worst, because := always, demand{}
 		for _, d := range list {
-			if a := meets(d); a < worst {
+			// Blame the runtime only if the Node meets the pod's own demands.
+			if a := meets(d); a < worst || a == worst && strings.HasPrefix(because.key, nodelabels.RuntimePrefix) {
 				worst, because = a, d
 			}
 		}
@@ -141,7 +144,9 @@ func (n Node) Selected(pod *corev1.Pod) *Finding {
 		if a == always {
 			return nil
 		}
-		missed = d
+		if _, isRuntime := n.runtimeOf(missed.key); !isRuntime { // the pod's author does not see that demand
+			missed = d
+		}
 	}
 	if a, d := best(lists, n.foresee(registered)); a == never {
 		return n.unmet(d, true)
@@ -161,6 +166,9 @@ func (n Node) SelectedOn(pod *corev1.Pod, node *corev1.Node) *Finding {
 }
 
 func (n Node) unmet(d demand, blocks bool) *Finding {
+	if f := n.lacksRuntime(d); f != nil && !blocks {
+		return f
+	}
 	f := &Finding{Rule: d.rule, Field: d.field, Blocks: blocks}
 	if d.rule == MissingTopology {
 		f.Problem = fmt.Sprintf("virtual node %s lacks the label %s, which the pod requires as a topologyKey", n.Name, d.key)

@@ -15,6 +15,7 @@ type Rule string
 const (
 	NodeLabels      Rule = "node_affinity"
 	MissingTopology Rule = "topology_key"
+	MissingRuntime  Rule = "runtime"
 	FewReplicas     Rule = "anti_affinity"
 	DefaultMemory   Rule = "default_memory"
 	RequestedMemory Rule = "requested_memory"

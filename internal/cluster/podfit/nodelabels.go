@@ -49,6 +49,9 @@ func (n Node) fromNomad(key string) bool {
 		translate.Domain + "/region", translate.Domain + "/kvm":
 		return true
 	}
+	if _, ok := n.runtimeOf(key); ok {
+		return true
+	}
 	if n.Autoscale != nil && metav1.HasLabel(metav1.ObjectMeta{Labels: n.Autoscale.Labels}, key) {
 		return true
 	}
@@ -68,6 +71,8 @@ func ofClient(key string) bool {
 // provide returns how the Nodes get a label that they lack.
 func (n Node) provide(key string) string {
 	switch isMeta := strings.HasPrefix(key, config.MetaLabelPrefix); {
+	case (key == corev1.LabelArchStable || key == betaArch) && !n.NodePerClient:
+		return "set nodePerClient if the pool has such a Nomad client, because a Node has only one architecture"
 	case isMeta && !n.fromNomad(key):
 		return "set nodePerClient and clientMeta"
 	case ofClient(key) && !n.NodePerClient:

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
@@ -61,4 +62,22 @@ func Term(pod *corev1.Pod, t corev1.PodAffinityTerm) func(*corev1.Pod) bool {
 		return err == nil && selector.Matches(labels.Set(other.Labels)) && (t.NamespaceSelector != nil ||
 			slices.Contains(t.Namespaces, other.Namespace) || len(t.Namespaces) == 0 && other.Namespace == pod.Namespace)
 	}
+}
+
+// Repel reports whether a host port or an anti-affinity keeps two pods off one Node.
+func Repel(a, b *corev1.Pod) bool {
+	shuns := func(pod, other *corev1.Pod) bool {
+		return slices.ContainsFunc(AntiAffinity(pod), func(t corev1.PodAffinityTerm) bool { return Term(pod, t)(other) })
+	}
+	return shuns(a, b) || shuns(b, a) || sets.New(HostPorts(a)...).HasAny(HostPorts(b)...)
+}
+
+// DependsOnOtherNodes reports whether a pod has a strict rule about other pods that [Repel] does not cover.
+func DependsOnOtherNodes(pod *corev1.Pod) bool {
+	for range topologyKeys(pod) {
+		return true
+	}
+	return slices.ContainsFunc(AntiAffinity(pod), func(t corev1.PodAffinityTerm) bool {
+		return t.TopologyKey != corev1.LabelHostname
+	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // A step has the volumes that belong on one client.
@@ -235,6 +236,9 @@ func (p *planner) checkAlike(old, c client) error {
 		difference = "has another architecture"
 	case old.QEMU && !c.QEMU:
 		difference = "lacks qemu"
+	case slices.Contains(old.DockerRuntimes, runtimespec.SandboxRuntime) &&
+		!slices.Contains(c.DockerRuntimes, runtimespec.SandboxRuntime):
+		difference = "lacks gVisor"
 	case slices.ContainsFunc(p.pools(old), func(pool string) bool { return !slices.Contains(p.pools(c), pool) }):
 		difference = "belongs to other virtual nodes"
 	default:

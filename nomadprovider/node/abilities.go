@@ -1,0 +1,55 @@
+package node
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+)
+
+// A DaemonSet deletes its pod if a label stops matching. So the labels in this file also count the clients that take no
+// pods at the moment, and keep their last value while Nomad cannot tell.
+
+// runtimeLabels says for each RuntimeClass whether one of the clients can run it. With grows, a new client counts, too.
+func runtimeLabels(
+	vn *config.VirtualNode, clients []nomadclients.ClientInfo, grows bool, last map[string]string,
+) map[string]string {
+	l := map[string]string{}
+	for class, runtime := range vn.LabelledRuntimes() {
+		key, ok := nodelabels.Runtime(class)
+		if !ok {
+			continue
+		}
+		was := last[key] == "true"
+		runs := func(c nomadclients.ClientInfo) bool {
+			cause, known := c.Lacks(runtime)
+			return cause == "" && (known || was)
+		}
+		l[key] = strconv.FormatBool(slices.ContainsFunc(clients, runs) || len(clients) == 0 && was ||
+			grows && vn.NewClientRuns(class))
+	}
+	return l
+}
+
+// commonArch returns the most frequent architecture that still has a client which is not down, or "". The last one
+// wins a tie.
+func commonArch(clients []nomadclients.ClientInfo, last string) (arch string) {
+	count, alive := map[string]int{}, map[string]bool{}
+	for _, c := range clients {
+		if count[c.Arch]++; c.Status != api.NodeStatusDown {
+			alive[c.Arch] = true
+		}
+	}
+	for _, other := range slices.Sorted(maps.Keys(alive)) {
+		if arch = cmp.Or(arch, other); count[other] > count[arch] || count[other] == count[arch] && other == last {
+			arch = other
+		}
+	}
+	return arch
+}
