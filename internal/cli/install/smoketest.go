@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/rand"
 	"k8s.io/apimachinery/pkg/util/wait"
 
@@ -47,6 +49,9 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	if err != nil {
 		r.Add(check(Name, "Nodes", "", err, ""))
 	}
+	if t.VMImage != "" && len(nodes) > 0 && !slices.ContainsFunc(nodes, runsVMs) {
+		r.Add(check(Name, "--vm-image", "", errors.New("no tested Node has a client with qemu"), "see docs/vms/overview.md"))
+	}
 	var tests errgroup.Group
 	if !t.Thorough {
 		tests.SetLimit(1)
@@ -55,6 +60,9 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	for i, n := range nodes {
 		k.Namespace = Name + "-test-" + rand.String(5)
 		test := &nodeTest{Test: t, kubectl: k, results: &results[i], node: n.Name, tolerations: tolerations(&n)}
+		if !runsVMs(n) {
+			test.VMImage = ""
+		}
 		tests.Go(func() error { test.run(ctx); return nil })
 	}
 	_ = tests.Wait() // the errors are in the results
@@ -63,6 +71,9 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	}
 	return r
 }
+
+// runsVMs is also true for the Node of an earlier release, which has no such label.
+func runsVMs(n corev1.Node) bool { return n.Labels[nodelabels.RuntimePrefix+"nomad-vm"] != "false" }
 
 type nodeTest struct {
 	Test
@@ -112,10 +123,21 @@ func (t *nodeTest) run(ctx context.Context) {
 		t.call(ctx, "in-cluster", "on-nomad")
 	}
 	if t.VMImage != "" {
-		t.start(ctx, "vm", t.node, corev1.PodSpec{
-			RuntimeClassName: new(t.kubectl.site.Object("nomad-vm")),
-			Containers:       []corev1.Container{{Name: "vm", Image: t.VMImage}},
-		})
+		t.bootVM(ctx)
+	}
+}
+
+// bootVM waits for an answer from inside a guest. qemu also runs with a disk that boots nothing.
+func (t *nodeTest) bootVM(ctx context.Context) {
+	size := corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("512Mi")}}
+	spec := corev1.PodSpec{
+		RuntimeClassName: new(t.kubectl.site.Object("nomad-vm")),
+		Containers:       []corev1.Container{{Name: "vm", Image: t.VMImage, Resources: size}},
+	}
+	t.start(ctx, "vm", t.node, spec, "--annotations="+translate.AnnotationVMReady+"=agent")
+	if last := &t.results.Checks[len(t.results.Checks)-1]; last.Result == report.Fail {
+		last.Remedy = "if the pod was Running, its guest has not answered: use a disk that boots on x86-64 with a BIOS and " +
+			"has cloud-init or qemu-guest-agent, or raise --timeout. Otherwise, " + last.Remedy
 	}
 }
 
@@ -134,13 +156,14 @@ func (t *nodeTest) hasPodNetwork(ctx context.Context) bool {
 
 // start runs a pod through the scheduler, and reports whether it has become ready. Without a node name, the
 // pod runs on a regular node.
-func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.PodSpec) bool {
+func (t *nodeTest) start(ctx context.Context, pod, nodeName string, spec corev1.PodSpec, flags ...string) bool {
 	spec.TerminationGracePeriodSeconds = new(int64(1))
 	if nodeName != "" {
 		spec.NodeSelector, spec.Tolerations = map[string]string{corev1.LabelHostname: nodeName}, t.tolerations
 	}
 	overrides, _ := json.Marshal(map[string]any{"spec": spec}) // cannot fail
-	return t.step(ctx, "create pod "+pod, "", "run", pod, "--image=overridden", "--overrides="+string(overrides)) &&
+	run := append([]string{"run", pod, "--image=overridden", "--overrides=" + string(overrides)}, flags...)
+	return t.step(ctx, "create pod "+pod, "", run...) &&
 		t.step(ctx, "pod "+pod+" is ready", "Ready=True", "get", "pod", pod, "-o=jsonpath={.status.phase} {.status.message}"+
 			"{range .status.conditions[?(@.type=='Ready')]}Ready={.status}{end} {..waiting.reason} {..waiting.message}"+
 			" {.status.conditions[?(@.type=='PodScheduled')].message}")
