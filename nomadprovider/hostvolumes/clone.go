@@ -3,6 +3,7 @@ package hostvolumes
 import (
 	"context"
 	"errors"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
@@ -27,7 +28,11 @@ func (p *provisioner) clone(
 	} else if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
-	pv := p.persistentVolume(o, node.client(id))
+	client := node.client(id)
+	if i := slices.IndexFunc(clients, func(c Client) bool { return c.ID == id }); i >= 0 {
+		client = clients[i] // it may have another Node
+	}
+	pv := p.persistentVolume(o, client)
 	p.Log.Info("volume cloned", "volume", pv.Name, "client", localpv.Client(pv))
 	return pv, controller.ProvisioningFinished, nil
 }

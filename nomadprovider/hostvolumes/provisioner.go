@@ -179,6 +179,11 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 		return pv, controller.ProvisioningFinished, err
 	}
 	clients, err := p.candidates(ctx, node, o.PVC)
+	mayLeave := node.OneClient && o.SelectedNodeName != ""
+	if mayLeave && errors.Is(err, feasible.ErrNone) {
+		clients, err = p.instead(ctx, o, err)
+		mayLeave = false
+	}
 	if errors.Is(err, feasible.ErrNone) || errors.Is(err, errNoClient) && node.OneClient && p.Scaler.Enabled() {
 		return nil, controller.ProvisioningReschedule, err // the Node may never take the pod
 	} else if err != nil {
@@ -188,8 +193,13 @@ func (p *provisioner) Provision(ctx context.Context, o controller.ProvisionOptio
 		return p.clone(ctx, o, node, clients, size)
 	}
 	client, refused, err := p.makeOnFirst(ctx, clients, o.PVName, size)
+	if refused && mayLeave {
+		if clients, err = p.instead(ctx, o, err); err == nil {
+			client, refused, err = p.makeOnFirst(ctx, clients, o.PVName, size)
+		}
+	}
 	if refused && node.OneClient {
-		return nil, controller.ProvisioningReschedule, err // only the scheduler can choose another client
+		return nil, controller.ProvisioningReschedule, err // the pod may fit on another virtual node, or be corrected
 	} else if err != nil {
 		return nil, controller.ProvisioningFinished, err
 	}
