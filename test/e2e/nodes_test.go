@@ -52,11 +52,13 @@ func TestNodePerClient(t *testing.T) {
 		name string
 		run  func(*testing.T, string)
 	}{
+		{"priority in Nomad", f.testNomadPriority},
 		{"images in the pool", f.testPrePullInPool},
 		{"turning it on", f.testTurnOn}, {"permissions", f.testPermissions}, {"scheduling", f.testScheduling},
 		{"other jobs", f.testOtherJobs}, {"drains", f.testDrains}, {"example", f.testExample},
 		{"move a claim", f.testMoveClaim}, {"images on Nodes", f.testPrePullOnNodes},
 		{"harmful changes", f.testHarmfulChanges}, {"limits and pressure", f.testLimitsAndPressure},
+		{"unequal clients", f.testUnequalClients},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			ns := namespace(t, f.kube)
