@@ -45,7 +45,7 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	release, err := a.shares().takeLog(tenant.OfLog(want.Name), want.Options.Follow && container != "")
+	release, err := a.shares().streams.take(tenant.OfLog(want.Name))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusTooManyRequests)
 		return

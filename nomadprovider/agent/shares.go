@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
-	"strconv"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -25,7 +22,7 @@ import (
 type shares struct {
 	files *podfs.Store
 	// sessions has exec, attach and port-forward. streams has the logs and the forwarded connections.
-	sessions, streams, followedLogs quota
+	sessions, streams quota
 	// downloads has the images of VMs.
 	downloads *share.Semaphore
 }
@@ -36,27 +33,16 @@ func (a *Agent) shares() *shares {
 		limit := memcgroup.OwnLimit()
 		var machine unix.Sysinfo_t
 		_ = unix.Sysinfo(&machine) // it fails only for a bad pointer
-		// Each followed log needs an instance of inotify. So does containerd for each container, with cgroup v2.
-		watchers := readNumber("/proc/sys/fs/inotify/max_user_instances", 128)
 		a.divided = &shares{
 			// The kernel charges the files to the agent, which has written them.
 			files: podfs.New(podfiles.Root, min(int64(machine.Totalram)*int64(machine.Unit)/8, limit/2)),
 			// The compressor of a session takes about 1 MiB.
-			sessions:     newQuota("sessions of exec, attach and port-forward", min(limit/(2<<20), 1024)),
-			streams:      newQuota("logs and forwarded connections", min(limit/(512<<10), 4096)),
-			followedLogs: newQuota("followed logs (half of fs.inotify.max_user_instances)", watchers/2),
-			downloads:    share.NewSemaphore(64, 16),
+			sessions:  newQuota("sessions of exec, attach and port-forward", min(limit/(2<<20), 1024)),
+			streams:   newQuota("logs and forwarded connections", min(limit/(512<<10), 4096)),
+			downloads: share.NewSemaphore(64, 16),
 		}
 	})
 	return a.divided
-}
-
-func readNumber(file string, otherwise int64) int64 {
-	text, _ := os.ReadFile(file) // a missing file is no number either
-	if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
-		return n
-	}
-	return otherwise
 }
 
 // quota limits what a user keeps open for as long as they like. So a request does not wait for a slot.
@@ -95,14 +81,6 @@ func (a *Agent) asSession(next http.HandlerFunc) http.HandlerFunc {
 		defer release()
 		next(w, r.WithContext(tenant.With(r.Context(), namespace)))
 	}
-}
-
-// takeLog takes what the reader of a log needs.
-func (s *shares) takeLog(namespace string, follow bool) (release func(), err error) {
-	if follow {
-		return s.followedLogs.take(namespace)
-	}
-	return s.streams.take(namespace)
 }
 
 // namespaceOf returns the namespace of an allocation's pod, or "" if none of its containers is known.

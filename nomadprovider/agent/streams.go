@@ -125,7 +125,7 @@ func (s *session) AttachContainer(ctx context.Context, _, _, container string,
 		in = nil
 	}
 	if m := s.vmOf(container); m != nil && in == nil {
-		release, err := s.shares().takeLog(tenant.Of(s.ctx), true)
+		release, err := s.shares().streams.take(tenant.Of(s.ctx))
 		if err != nil {
 			return err
 		}

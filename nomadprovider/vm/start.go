@@ -12,9 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/fsnotify/fsnotify"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -48,14 +47,11 @@ type Record struct {
 // connects to the socket vmspec.Start. The agent connects after the disk files are written and the restart back-off has
 // passed.
 func (v *VM) manageStarts(ctx context.Context) error {
-	watcher, err := fsnotify.NewWatcher()
+	watcher, err := dirwatch.New(v.dir)
 	if err != nil {
 		return err
 	}
 	defer watcher.Close()
-	if err := watcher.Add(v.dir); err != nil {
-		return err
-	}
 	for last := ""; ; {
 		if id := v.socketID(); id != "" && id != last {
 			if err := v.run(ctx, id); err != nil && ctx.Err() == nil {
@@ -68,8 +64,7 @@ func (v *VM) manageStarts(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-watcher.Errors: // events were lost; the loop checks the socket again
-		case <-watcher.Events:
+		case <-watcher.Changed():
 		}
 	}
 }

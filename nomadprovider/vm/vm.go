@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/fsnotify/fsnotify"
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -161,14 +161,11 @@ const consoleRetry = 5 * time.Second
 // because the VM may have to be suspended, or its command signalled. Also, Nomad 1.6.3 disconnects immediately, and
 // qemu before 9.0 then loses the request (chardev/char-socket.c, tcp_chr_hup).
 func (v *VM) watch(ctx context.Context) error {
-	watcher, err := fsnotify.NewWatcher()
+	watcher, err := dirwatch.New(v.dir, filepath.Dir(v.console.source))
 	if err != nil {
 		return err
 	}
 	defer watcher.Close()
-	if err := errors.Join(watcher.Add(v.dir), watcher.Add(filepath.Dir(v.console.source))); err != nil {
-		return err
-	}
 	path := v.path(vmspec.DriverMonitor)
 	var button *net.UnixListener
 	defer func() {
@@ -202,9 +199,7 @@ func (v *VM) watch(ctx context.Context) error {
 		case <-v.ended:
 			flushed = time.After(assume.OutputDelay)
 		case <-flushed:
-		case err := <-watcher.Errors: // events were lost, but the loop checks the files anyway
-			v.log.Warn("watching the VM's files failed", "error", err)
-		case <-watcher.Events:
+		case <-watcher.Changed():
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package logread
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,8 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/fsnotify/fsnotify"
-
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
 )
 
@@ -59,7 +59,7 @@ type files struct {
 	log logfiles.Log
 	// engine is Docker's file, or empty.
 	engine  string
-	watcher *fsnotify.Watcher
+	watcher *dirwatch.Watch
 	// changed gets a value when a file may have changed.
 	changed chan struct{}
 
@@ -134,33 +134,27 @@ func openFirst(paths ...string) (f *file, err error) {
 }
 
 func (s *files) watch() (err error) {
-	if s.watcher, err = fsnotify.NewWatcher(); err != nil {
+	s.watcher, err = dirwatch.New(filepath.Dir(cmp.Or(s.engine, string(s.log))))
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // nothing is written any more
+	case err != nil:
 		return err
+	default:
+		go s.follow()
 	}
-	dir := filepath.Dir(string(s.log))
-	if s.engine != "" {
-		dir = filepath.Dir(s.engine)
-	}
-	if err := s.watcher.Add(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	go func() {
-		for open := true; open; {
-			var e fsnotify.Event
-			select {
-			case e, open = <-s.watcher.Events:
-			case _, open = <-s.watcher.Errors: // events were lost
-			}
-			if e.Op != fsnotify.Write {
-				_ = s.refresh() // the reader repeats this before it ends
-			}
-			select {
-			case s.changed <- struct{}{}:
-			default:
-			}
-		}
-	}()
 	return s.refresh()
+}
+
+func (s *files) follow() {
+	for range s.watcher.Changed() {
+		if s.watcher.EntriesChanged() {
+			_ = s.refresh() // the reader repeats this before it ends
+		}
+		select {
+		case s.changed <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // refresh adds the files that rotations have created.
@@ -292,7 +286,7 @@ func (f *file) seekTail(records int64, freeze bool) (lacking int64, err error) {
 
 func (s *files) close() {
 	if s.watcher != nil {
-		_ = s.watcher.Close() // it only ends the events
+		s.watcher.Close()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
