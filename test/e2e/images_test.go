@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -147,13 +148,14 @@ func TestPrivateImageStaysPrivate(t *testing.T) {
 	start := func(p *corev1.Pod) *corev1.Pod { return create(t, kube, ns, p) }
 	const noLogin, never = "no basic auth credentials", "policy of Never"
 	refused := map[*corev1.Pod]string{
-		start(fromImage("name", image)):                        noLogin,
-		start(fromImage("digest", status(owner, "c").ImageID)): noLogin,
-		start(fromImage("wrong", image, "wrong")):              wrongLogin,
-		start(neverPull(fromImage("never", image))):            never,
-		start(neverPull(fromImage("id", id))):                  never,
-		start(neverPull(fromImage("renamed", ns+":renamed"))):  never,
-		start(vmPod("vm", fromDisk(image), cpu("100m"))):       noLogin,
+		start(fromImage("name", image)):                                                                       noLogin,
+		start(fromImage("digest", status(owner, "c").ImageID)):                                                noLogin,
+		start(fromImage("elsewhere", strings.Replace(status(owner, "c").ImageID, "/private@", "/other@", 1))): noLogin,
+		start(fromImage("wrong", image, "wrong")):                                                             wrongLogin,
+		start(neverPull(fromImage("never", image))):                                                           never,
+		start(neverPull(fromImage("id", id))):                                                                 never,
+		start(neverPull(fromImage("renamed", ns+":renamed"))):                                                 never,
+		start(vmPod("vm", fromDisk(image), cpu("100m"))):                                                      noLogin,
 	}
 	await(t, kube, host, time.Minute, "ready", ready)
 	kubectl(t, "-n", ns, "debug", "host", "--profile=baseline", "--image", image, "-c", "d", "--", "/sh")
@@ -309,6 +311,32 @@ func TestImagePolicies(t *testing.T) {
 	pinned := withPolicy("pinned", corev1.PullAlways)
 	pinned.Spec.Containers[0].Image += "@" + digest
 	wantVersion(t, create(t, kube, ns, pinned), "one")
+}
+
+// Docker Hub counts each GET of a manifest. A public image needs only that of its first pull.
+func TestPublicDigestIsFetchedOnce(t *testing.T) {
+	t.Parallel()
+	ns, r := namespace(t, kube), newTestRegistry(t)
+	r.push(t, "public", "one")
+	var gets atomic.Int32
+	public := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if q.Method == http.MethodGet && strings.Contains(q.URL.Path, "/manifests/") {
+			gets.Add(1)
+		}
+		r.store.ServeHTTP(w, q)
+	}))
+	defer public.Close()
+	head, err := http.Head(public.URL + "/v2/public/manifests/1")
+	must(t, err)
+	defer head.Body.Close()
+	image := public.Listener.Addr().String() + "/public@" + head.Header.Get("Docker-Content-Digest")
+	for _, name := range []string{"first", "second"} {
+		p := fromImage(name, image)
+		p.Spec.Containers[0].ImagePullPolicy = corev1.PullAlways
+		if wantVersion(t, create(t, kube, ns, p), "one"); gets.Load() != 1 {
+			t.Errorf("got %d GETs of the manifest after the %s pod, want 1", gets.Load(), name)
+		}
+	}
 }
 
 // The agent pulls with the logins of Nomad's docker plugin, and Nomad collects the image afterwards.

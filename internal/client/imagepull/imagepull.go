@@ -212,11 +212,11 @@ func (p *Puller) pullAndRecord(
 	p.running.Store(key, nil)
 	defer p.running.Delete(key)
 	if err := p.update(ctx, func(r *record, images localImages) {
-		r.Pulls[key] = intent{p.Owner, repository(name), slices.Sorted(maps.Keys(images))}
+		r.Pulls[key] = intent{p.Owner, repository(name), slices.Sorted(maps.Keys(images)), len(logins) == 0}
 	}); err != nil {
 		return got, fmt.Errorf("record the pull: %w", err)
 	}
-	login, err := p.pullWithLogins(ctx, name, logins)
+	login, err := p.pullWithLogins(ctx, key, name, logins)
 	if err == nil {
 		got, err = p.Docker.ImageInspect(ctx, name)
 	}
@@ -235,11 +235,11 @@ var errStalled = errors.New("the pull has made no progress")
 
 // pullWithLogins tries the pod's logins, and then those of the client. Without any, it pulls anonymously. It returns
 // the login that has worked if that is one of the pod's.
-func (p *Puller) pullWithLogins(ctx context.Context, name string, logins []inputs.Login) (inputs.Login, error) {
+func (p *Puller) pullWithLogins(ctx context.Context, key, name string, logins []inputs.Login) (inputs.Login, error) {
 	var errs []error
 	try := func(logins []inputs.Login) int {
 		return slices.IndexFunc(logins, func(login inputs.Login) bool {
-			err := p.pull(ctx, name, login)
+			err := p.pull(ctx, key, name, login)
 			if err != nil && !slices.ContainsFunc(errs, func(e error) bool { return e.Error() == err.Error() }) {
 				errs = append(errs, err)
 			}
@@ -255,7 +255,8 @@ func (p *Puller) pullWithLogins(ctx context.Context, name string, logins []input
 	return inputs.Login{}, errors.Join(errs...)
 }
 
-func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) error {
+// pull tries one login. key is that in [record.Pulls].
+func (p *Puller) pull(ctx context.Context, key, name string, login inputs.Login) error {
 	var options client.ImagePullOptions
 	if login != (inputs.Login{}) {
 		auth := registry.AuthConfig{Username: login.Username, Password: login.Password}
@@ -270,13 +271,6 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 	patience := cmp.Or(p.Patience, 5*time.Minute)
 	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("%w for %s", errStalled, patience)) })
 	defer stalled.Stop()
-	// If Docker has the manifest of a digest, the pull succeeds with any login. This request always asks the registry.
-	if strings.Contains(name, "@") {
-		ask := client.DistributionInspectOptions{EncodedRegistryAuth: options.RegistryAuth}
-		if _, err := p.Docker.DistributionInspect(ctx, name, ask); err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-	}
 	stream, err := p.Docker.ImagePull(ctx, name, options)
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -293,7 +287,8 @@ func (p *Puller) pull(ctx context.Context, name string, login inputs.Login) erro
 			stalled.Reset(patience)
 		}
 	}
-	return context.Cause(ctx)
+	err = p.confirm(ctx, key, name, options.RegistryAuth)
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // progress has the latest count of each step of a pull.

@@ -60,6 +60,8 @@ type intent struct {
 	Repository string `json:"repository"`
 	// Before has the IDs of all images that Docker had.
 	Before []string `json:"before"`
+	// Open is true if the pull has no login of a pod.
+	Open bool `json:"open,omitempty"`
 }
 
 // localImages has the tags and digests of Docker's images, by ID.
