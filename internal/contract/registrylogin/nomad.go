@@ -26,7 +26,7 @@ import (
 type Nomad struct {
 	// Configs are the values of its flag -config.
 	Configs []string
-	// Dir and Env are its working directory and its environment.
+	// Dir and Env are its working directory and its environment when it started the task.
 	Dir string
 	Env []string
 }
@@ -111,8 +111,9 @@ func (n *Nomad) path(name string) string {
 
 // ask runs a credential helper with Nomad's environment, of which a task gets only a part.
 func (n *Nomad) ask(ctx context.Context, helper, server string) (inputs.Login, error) {
-	cmd := exec.CommandContext(ctx, "docker-credential-"+helper, "get")
-	cmd.Env, cmd.Stdin = n.Env, strings.NewReader(server)
+	env := n.environment()
+	cmd := exec.CommandContext(ctx, inPath(env, "docker-credential-"+helper), "get")
+	cmd.Env, cmd.Stdin = env, strings.NewReader(server)
 	out, err := cmd.Output()
 	if err != nil {
 		return inputs.Login{}, fmt.Errorf("run docker-credential-%s: %w", helper, err)
@@ -122,6 +123,20 @@ func (n *Nomad) ask(ctx context.Context, helper, server string) (inputs.Login, e
 		return inputs.Login{}, fmt.Errorf("the answer of docker-credential-%s is not JSON", helper)
 	}
 	return inputs.Login{Username: answer.Username, Password: answer.Secret}, nil
+}
+
+// inPath returns the file of a program in the PATH of an environment, or else its name.
+func inPath(env []string, program string) string {
+	for _, variable := range env {
+		if dirs, ok := strings.CutPrefix(variable, "PATH="); ok {
+			for _, dir := range filepath.SplitList(dirs) {
+				if file, err := exec.LookPath(filepath.Join(dir, program)); err == nil && filepath.IsAbs(dir) {
+					return file
+				}
+			}
+		}
+	}
+	return program
 }
 
 // option matches the older form of the settings, in the client's block "options".
