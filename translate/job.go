@@ -120,6 +120,7 @@ func (b *builder) build() (*Result, error) {
 	b.disk()
 	b.checkVerbatim(b.containers()...)
 	b.checkSandbox()
+	pinFirst(b.job)
 	return b.result()
 }
 

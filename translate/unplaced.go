@@ -2,6 +2,7 @@ package translate
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
@@ -27,7 +28,7 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		parts = append(parts,
 			fmt.Sprintf("no client of node pool %q is ready and eligible in the job's datacenters", m.NodePool))
 	}
-	for _, k := range sortedKeys(m.ConstraintFiltered) {
+	for _, k := range relevantConstraints(m) {
 		what := fmt.Sprintf("clients filtered by constraint %q", k)
 		if strings.Contains(k, runtimespec.SandboxRuntime) {
 			what += " (they lack gVisor: install runsc there, and run nomad-kubelet client-setup)"
@@ -39,6 +40,9 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		}
 		if strings.Contains(k, readiness.ProblemPrefix) {
 			what += " (they are not ready for new pods: kubectl nomad status has the cause)"
+		}
+		if isPin(k) {
+			what += " (that client is not ready, not eligible, or in another pool or Node)"
 		}
 		add(m.ConstraintFiltered[k], what)
 	}
@@ -52,6 +56,32 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		add(m.NodesEvaluated, "clients evaluated, none fits")
 	}
 	return strings.Join(parts, ", ")
+}
+
+// isPin reports whether the text of a constraint binds a job to one client.
+func isPin(constraint string) bool { return strings.HasPrefix(constraint, "${node.unique.id} = ") }
+
+// pinFirst moves the constraints that name the job's client to the front. Nomad counts each client under the first
+// constraint that it fails, so all other counts are then about the pod's own client.
+func pinFirst(job *api.Job) {
+	var pins, others []*api.Constraint
+	for _, k := range job.Constraints {
+		if isPin(k.LTarget + " " + k.Operand + " ") {
+			pins = append(pins, k)
+		} else {
+			others = append(others, k)
+		}
+	}
+	job.Constraints = append(pins, others...)
+}
+
+// relevantConstraints omits the count of the other clients if a job has its own, and Nomad says what that one lacks.
+func relevantConstraints(m *api.AllocationMetric) []string {
+	all := sortedKeys(m.ConstraintFiltered)
+	if own := slices.DeleteFunc(slices.Clone(all), isPin); len(own)+len(m.DimensionExhausted)+len(m.QuotaExhausted) > 0 {
+		return own
+	}
+	return all
 }
 
 // UnplacedKinds lists the values that [UnplacedKind] can return. If several values match, the first one wins. Keep

@@ -55,9 +55,9 @@ func full(pods int, n *translate.NodeProfile) bool {
 	return n.PodsPerClient > 0 && pods >= n.PodsPerClient
 }
 
-// Pin makes a job require a client.
+// Pin makes a job require a client. The constraint is the first, so that Nomad reports no fault of another client.
 func Pin(job *api.Job, client string) {
-	job.Constraints = append(job.Constraints, &api.Constraint{LTarget: clientID, Operand: "=", RTarget: client})
+	job.Constraints = slices.Insert(job.Constraints, 0, &api.Constraint{LTarget: clientID, Operand: "=", RTarget: client})
 }
 
 // Takes reports whether a client belongs to a Node, and is open for new jobs.
