@@ -29,6 +29,7 @@ Node for each client. The first run writes the values file. Later runs only read
 it, and turn on nothing else.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			defer explainPauses(cmd)()
 			c, err := connectAsAdmin(cmd, k)
 			if err == nil && o.Chart == "" {
 				o.Chart, err = ownChart()

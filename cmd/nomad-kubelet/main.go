@@ -61,7 +61,8 @@ func newRootCommand() *cobra.Command {
 	}
 	group("Try it", newDevCommand(), dryrun.Command())
 	group("Install and remove", newClientSetupCommand(), newInstallCommand(), newNomadSetupCommand(), newUninstallCommand())
-	group("Check and operate", newStatusCommand(), newTestCommand(), volume.Command(), newBundleCommand())
+	group("Check and operate", newStatusCommand(), newPodsCommand(), newTestCommand(),
+		volume.Command(), newBundleCommand())
 	group("Run without the Helm chart", newRunCommand(), newDoctorCommand())
 	root.AddCommand(newVersionCommand(), newApproveCommand())
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "kubectl-nomad" {

@@ -61,6 +61,7 @@ a management token in NOMAD_TOKEN. It also lists the settings that are missing o
 Nomad's servers and clients, but does not change them.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			defer explainPauses(cmd)()
 			c, err := connectAsAdmin(cmd, k)
 			if err != nil {
 				return err
@@ -87,6 +88,7 @@ The command requires kubectl and the environment of nomad-setup. It keeps
 PersistentVolumes and their data. Run helm uninstall afterwards.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			defer explainPauses(cmd)()
 			c, err := connectAsAdmin(cmd, k)
 			if err != nil {
 				return err
@@ -95,6 +97,7 @@ PersistentVolumes and their data. Run helm uninstall afterwards.`,
 			if err != nil {
 				return err
 			}
+			c.WriteWarnings(cmd.OutOrStdout())
 			if err := plan.Run(cmd.OutOrStdout(), apply); err != nil || !apply {
 				return err
 			}

@@ -26,6 +26,11 @@ func outputFlag(cmd *cobra.Command) {
 	}
 }
 
+func wantsJSON(cmd *cobra.Command) bool {
+	format := cmd.Flag("output")
+	return format != nil && format.Value.String() == "json"
+}
+
 // printReport prints a report in the format that --output selects. It returns an error if a check has failed.
 func printReport(cmd *cobra.Command, r *report.Report) error {
 	return printReportWith(cmd, r, r.WriteText)
@@ -33,7 +38,7 @@ func printReport(cmd *cobra.Command, r *report.Report) error {
 
 // printReportWith is [printReport] with another form of the text.
 func printReportWith(cmd *cobra.Command, r *report.Report, write func(io.Writer) error) error {
-	if cmd.Flag("output").Value.String() == "json" {
+	if wantsJSON(cmd) {
 		write = r.WriteJSON
 	}
 	return cmp.Or(write(cmd.OutOrStdout()), r.Err())
@@ -55,7 +60,9 @@ The command runs doctor in a pod of nomad-kubelet, so it needs no access to Noma
 The exit code is 1 if a check fails.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !wait {
+			if wait {
+				defer explainPauses(cmd)()
+			} else {
 				timeout = 0
 			}
 			r := k.AwaitStatus(cmd.Context(), timeout)
@@ -96,6 +103,7 @@ also tries restarts of Docker and Nomad, drains and VMs, in a throwaway cluster.
 			if t.Thorough && !cmd.Flags().Changed("timeout") {
 				t.Timeout = thoroughTimeout
 			}
+			defer explainPauses(cmd)()
 			r := t.Run(cmd.Context(), k)
 			if cmd.Context().Err() != nil {
 				return cmp.Or(printReport(cmd, r), errors.New("the test was interrupted"))

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,7 +27,7 @@ func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient
 	d.cni(r, where, c)
 	d.podNetwork(r, where, c)
 	d.accelerator(r, where, c)
-	d.compute(r, where, c.node)
+	cpuScale(r, where, c)
 	agent, err := d.readClientAgent(ctx, c.node)
 	hostNamespaces(r, where, c, agent)
 	sandboxRuntime(r, where, c, agent)
@@ -135,7 +134,7 @@ func podRuntime(r *report.Report, where, runtimes string) {
 	}
 	r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not installed",
 		Breaks: "this client gets no pods with containers",
-		Remedy: "run on the client: nomad-kubelet client-setup (docs/install/clients.md)"})
+		Remedy: installPackage})
 }
 
 // podAgent checks the version of nomad-kubelet's agent. nomad-kubelet writes this version to the client's metadata
@@ -218,27 +217,6 @@ func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
 		Breaks: "VMs run on other clients, or without KVM, which is slow",
 		Remedy: "start nomad-kubelet with a Nomad token that can write nodes, or set client { meta { " +
 			translate.AcceleratorMeta + ` = "kvm" } }`})
-}
-
-// compute checks that the client reports 1000 MHz for each CPU core. Then 1 MHz in Nomad equals 1 millicore in
-// Kubernetes.
-func (d *Doctor) compute(r *report.Report, where string, n *api.Node) {
-	if n.NodeResources == nil || n.NodeResources.Cpu.TotalCpuCores == 0 {
-		r.Add(report.Check{Where: where, What: "CPU scale", Result: report.Unknown,
-			Found: "the client reports no cores", Remedy: "nomad node status -verbose " + n.ID})
-		return
-	}
-	cores := int64(n.NodeResources.Cpu.TotalCpuCores)
-	mhz := n.NodeResources.Cpu.CpuShares
-	if mhz == 1000*cores {
-		r.OK(where, "CPU scale", fmt.Sprintf("%d cores, 1 MHz is 1 millicore", cores))
-		return
-	}
-	r.Add(report.Check{Where: where, What: "CPU scale", Result: report.Warn,
-		Found:      fmt.Sprintf("%d cores have %d MHz", cores, mhz),
-		Breaks:     "pods reserve too much CPU on clients that are slower than others in the pool",
-		Remedy:     fmt.Sprintf("set client { cpu_total_compute = %d }", 1000*cores),
-		SideEffect: "the client offers this number of MHz to all jobs, so fewer or more of them fit"})
 }
 
 // dockerCaps are Docker's default capabilities. Nomad's allow_caps must contain all of them. Otherwise Nomad rejects

@@ -54,6 +54,9 @@ func (d *Doctor) settings(ctx context.Context, r *report.Report) {
 	d.server(ctx, r)
 	agents := d.runningAgents(ctx, r)
 	for _, c := range clients {
+		if skip(r, c) {
+			continue
+		}
 		d.checkClient(ctx, r, c)
 		if alloc := agents[c.node.ID]; alloc != nil && c.node.Status == api.NodeStatusReady {
 			d.checkHost(ctx, r, "client "+c.node.Name, alloc)

@@ -218,7 +218,7 @@ func TestClientFaults(t *testing.T) {
 			"CNI plugins", report.Fail, "github.com/containernetworking/plugins"},
 		"MHz": {func(client, _ map[string]any) {
 			client["NodeResources"] = object{"Cpu": object{"CpuShares": 9000, "TotalCpuCores": 4}}
-		}, "CPU scale", report.Warn, "cpu_total_compute = 4000"},
+		}, "CPU scale", report.OK, "4 cores of 2250 MHz"},
 		"no runtime": {func(_, attrs map[string]any) { attrs["driver.docker.runtimes"] = "runc,nvidia" },
 			"runtime nomad-kubelet", report.Fail, "client-setup"},
 		"vulnerabilities": {func(_, attrs map[string]any) { attrs["nomad.version"] = "2.0.1" },

@@ -20,10 +20,14 @@ type poolClient struct {
 	vn   config.VirtualNode
 	// hostPID and hostIPC are true if any virtual node of the client allows them.
 	hostPID, hostIPC bool
+	// fastestCore is the highest speed among the clients that share a Node with this one, in MHz.
+	fastestCore int64
+	// poolIsSetUp is true if some client of vn can run the agent.
+	poolIsSetUp bool
 }
 
 // virtualNodes checks the Nomad namespace and node pool of each virtual node. It returns each Nomad client of these
-// nodes once, and omits clients that are down.
+// nodes once.
 func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClient {
 	var out []poolClient
 	index := map[string]int{}
@@ -40,15 +44,19 @@ func (d *Doctor) virtualNodes(ctx context.Context, r *report.Report) []poolClien
 		}
 		d.readyClients(r, where, vn, clients)
 		d.autoscale(ctx, r, where, vn, clients)
+		fastest, setUp := int64(0), false
 		for _, c := range clients {
-			if c.Status == api.NodeStatusDown {
-				continue
+			if setUp = setUp || (poolClient{node: c, vn: vn}).isSetUp(); !vn.NodePerClient {
+				fastest = max(fastest, coreSpeed(c))
 			}
+		}
+		for _, c := range clients {
 			if _, seen := index[c.ID]; !seen {
 				index[c.ID] = len(out)
-				out = append(out, poolClient{node: c, vn: vn})
+				out = append(out, poolClient{node: c, vn: vn, poolIsSetUp: setUp})
 			}
 			pc := &out[index[c.ID]]
+			pc.fastestCore = max(pc.fastestCore, fastest)
 			pc.hostPID, pc.hostIPC = pc.hostPID || vn.HostAccess.HostPID, pc.hostIPC || vn.HostAccess.HostIPC
 		}
 	}

@@ -57,6 +57,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 	}
 	step("a DaemonSet that tolerates everything", func(t *testing.T) {
 		s.sh(t, patch)
+		s.sh(t, "kubectl delete node broken; kubectl delete pods -A --force --field-selector spec.nodeName=broken")
 		s.awaitPods(t, "office", "log-agent", "on-prem")
 	})
 	step("required anti-affinity", func(t *testing.T) {
@@ -69,6 +70,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 			awk '/^VmRSS/ { print int($2 / 1024) }'`, `^51\d$`)
 		s.expect(t, "kubectl -n shop get pods -l app=cache -o jsonpath='{..nodeName} {..restartCount}'", `^nomad-vnode-\d 0$`)
 	})
+	step("the job and the client of a pod", s.testPodList)
 	step("a node with a firewall", s.testDaemonSetInProxyImage)
 	step("Services and a NetworkPolicy", s.testServices)
 	step("Ingress through a rolling update", s.testIngress)
@@ -91,7 +93,10 @@ func (s *site) accept(t *testing.T, consul bool) {
 	}
 	step("uninstall", func(t *testing.T) {
 		s.sh(t, "helm uninstall shop -n shop; kubectl label namespace shop nomad-kubelet.io/run-")
-		s.follow(t, "Uninstall")
+		s.addDownNode(t)
+		s.expect(t, "kubectl -n nomad-kubelet get pods --field-selector spec.nodeName=broken", "netbridge-agent")
+		wantMatches(t, s.follow(t, "Uninstall"), "not Ready: broken")
+		s.sh(t, "kubectl delete node broken")
 		s.checkLeftovers(t, before)
 	})
 }
@@ -143,7 +148,8 @@ func (s *site) testShortWay(t *testing.T) (patch string) {
 	}
 	commands[4] = strings.Replace(commands[4], "CHART", s.chart("catalog"), 1)
 	unharmed := s.fillClient(t)
-	s.run(t, commands[:i]...)
+	s.addDownNode(t)
+	s.setUpClient(t, s.Machines()[0])
 	if !s.options.NoConsul {
 		s.expect(t, "nomad-kubelet install", `uses Consul 1\.14`)
 		commands[i] += " --consul-address $CONSUL_HTTP_ADDR"
@@ -158,7 +164,13 @@ func (s *site) testShortWay(t *testing.T) (patch string) {
 	if patch = regexp.MustCompile(`kubectl .* patch daemonset log-agent .*`).FindString(plan); patch == "" {
 		t.Error("the plan lacks the patch of the DaemonSet log-agent")
 	}
-	if out := s.run(t, commands[i]); !strings.Contains(out, "calls Service") {
+	if strings.Contains(plan, "cpu_total_compute") || strings.Contains(plan, "set server {") {
+		t.Error("the plan has the details of mere advice")
+	}
+	s.installWithoutSome(t, commands[i])
+	s.setUpClient(t, s.Machines()[1])
+	s.expect(t, "kubectl get nodes -l nomad-kubelet.io/client=client-2", " Ready ")
+	if out := s.installWithNewAgent(t, installCommand); !strings.Contains(out, "calls Service") {
 		t.Error("install has not tested a Service")
 	}
 	s.replaceOurJobs(t)

@@ -36,6 +36,8 @@ type Check struct {
 	Remedy string `json:"remedy,omitempty"`
 	// SideEffect describes how the remedy affects other Nomad jobs.
 	SideEffect string `json:"sideEffect,omitempty"`
+	// SkippedClient is the ID of a Nomad client that gets no pods. This check replaces all others of that client.
+	SkippedClient string `json:"skippedClient,omitempty"`
 }
 
 // Report has the checks in the order in which they were made.
@@ -80,6 +82,12 @@ func (r *Report) WriteJSON(w io.Writer) error { return printable.WriteJSON(w, r)
 // quote any text of a pod or a claim. So only the remedy can have several lines, and must quote such text itself.
 func (r *Report) WriteText(w io.Writer) error {
 	_, err := io.WriteString(w, r.lines()+r.total())
+	return err
+}
+
+// WriteChecks is [Report.WriteText] for a part of a report. It has no total, and joins equal clients.
+func (r *Report) WriteChecks(w io.Writer) error {
+	_, err := io.WriteString(w, foldClients(r).lines())
 	return err
 }
 

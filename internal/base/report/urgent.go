@@ -70,7 +70,7 @@ func foldClients(r *Report) *Report {
 			all = append(all, &group{places: []string{c.Where}})
 		}
 		last := all[len(all)-1]
-		c.Where = ""
+		c.Where, c.SkippedClient = "", ""
 		last.checks = append(last.checks, c)
 	}
 	const prefix = "client "

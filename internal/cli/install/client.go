@@ -93,7 +93,7 @@ func (c Client) Setup() (p ClientPlan, err error) {
 			"It is a copy of deploy/nomad/client.hcl. The settings in your own files take precedence.\n"+
 				"It enables raw_exec and Docker volumes: everybody who can submit jobs gets root on this machine.\n"+
 				"All Docker jobs get NET_RAW and larger logs, and can add NET_ADMIN.\n"+
-				"Nomad keeps their images and allocations longer.\n"+warning)
+				"Nomad keeps their images and allocations longer.\n"+pauseImageNote(files)+warning)
 	})
 	return p, err
 }

@@ -36,8 +36,12 @@ func dockerWarnings(files []nomadFile) (warnings []string) {
 	ours, _ := nomadconfig.Docker(deploynomad.Client) // a test parses it
 	if missing := missingItems(ours, theirs); len(missing) > 0 {
 		isJSON := strings.HasPrefix(strings.TrimLeft(last.text, "\ufeff \t\r\n"), "{")
+		effect := ""
+		if len(theirs.Find("infra_image")) == 0 {
+			effect = "\ninfra_image changes the pause image of all Docker jobs in a bridge or CNI network."
+		}
 		warnings = append(warnings, last.path+` has a plugin "docker" block, so Nomad ignores ours. Pods need the lines below.`+
-			"\nMerge them into its block config, in place of lines with the same key. Then run: "+restartNomad+"\n\n"+
+			"\nMerge them into its block config, in place of lines with the same key. Then run: "+restartNomad+effect+"\n\n"+
 			formatItems(missing, "    ", isJSON))
 	}
 	return warnings
@@ -103,4 +107,16 @@ func formatItems(items []hcl1.Item, indent string, isJSON bool) string {
 		lines = append(lines, fmt.Sprintf(format, indent, item.Key, value))
 	}
 	return strings.Join(lines, separator)
+}
+
+// pauseImageNote says what our settings change for the user's jobs, unless a later file replaces them.
+func pauseImageNote(files []nomadFile) string {
+	for _, f := range files {
+		if theirs, _ := nomadconfig.Docker(f.text); len(theirs.Items) > 0 && filepath.Base(f.path) > settingsFile {
+			return ""
+		}
+	}
+	ours, _ := nomadconfig.Docker(deploynomad.Client) // a test parses it
+	return "All Docker jobs in a bridge or CNI network get the pause image " + hcl1.Unquote(ours.Find("infra_image")[0].Values[0]) +
+		".\nWith a mirror or an allowlist, make sure that Docker can pull it before you restart Nomad.\n"
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/progress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
@@ -44,10 +44,15 @@ type installation struct {
 // Install prints how it would install or upgrade nomad-kubelet. If apply is true, it does so, and tests the result.
 func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bool) error {
 	in := &installation{Clusters: c, Options: o}
+	progress.Waiting(ctx, "reading the state of Nomad, Kubernetes and Helm")
 	if err := in.makePlan(ctx); err != nil {
 		if _, missing := os.Stat(o.Values); missing != nil && in.values != nil {
 			err = fmt.Errorf("%w\n%s is not written yet. Give it a key with --set KEY=VALUE%s", err, o.Values, in.wayOut())
 		}
+		return err
+	}
+	down, err := readDownNodes(ctx, c.kube)
+	if err != nil {
 		return err
 	}
 	notes, err := in.notes(ctx)
@@ -55,6 +60,10 @@ func (c *Clusters) Install(ctx context.Context, w io.Writer, o Options, apply bo
 		return err
 	}
 	missing := in.missingSettings(ctx, w, apply)
+	missing.Add(down.checks()...)
+	if advice := takeAdvice(missing); len(in.plan) > 0 {
+		notes = append(notes, advice)
+	}
 	refusal, err := c.writePreface(ctx, w, in.values, missing, notes, apply)
 	if err != nil {
 		return err
@@ -146,15 +155,17 @@ func (in *installation) chooseMemory(ctx context.Context) error {
 // restartTime is how long a client can report its old settings after a restart.
 const restartTime = 45 * time.Second
 
-// missingSettings waits for restarted clients if a failed check would stop the installation.
-func (in *installation) missingSettings(ctx context.Context, w io.Writer, apply bool) *report.Report {
-	r := in.MissingSettings(ctx, &in.goal)
-	if !apply || in.running || r.Err() == nil {
-		return r
+// missingSettings waits for restarted clients if their old settings would change the result of a new installation.
+func (in *installation) missingSettings(ctx context.Context, w io.Writer, apply bool) (r *report.Report) {
+	settled := func() error {
+		if r = in.MissingSettings(ctx, &in.goal); !apply || in.running {
+			return nil
+		}
+		return cmp.Or(firstFailure(r), in.jobs.checkLateClients(ctx, in.goal.VirtualNodes))
 	}
-	fmt.Fprintf(w, "Nomad lacks some settings. Waiting up to %s for clients that have just restarted.\n\n", restartTime)
-	for end := time.Now().Add(restartTime); r.Err() != nil && time.Now().Before(end) && timeutil.Sleep(ctx, time.Second); {
-		r = in.MissingSettings(ctx, &in.goal)
+	if settled() != nil {
+		fmt.Fprintf(w, "Nomad lacks some settings. Waiting up to %s for clients that have just restarted.\n\n", restartTime)
+		_ = poll(ctx, restartTime, settled) // the preface of the plan has what is left
 	}
 	return r
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -23,21 +22,21 @@ import (
 // verify waits for the installation, and tests it. It is no step of the plan, so each run has it.
 func (in *installation) verify(ctx context.Context, w io.Writer) error {
 	k, begin := in.kubectl, time.Now()
-	progress := func(text string) { printable.Fprintf(w, "%4.0fs %s\n", time.Since(begin).Seconds(), text) }
+	say := func(text string) { printable.Fprintf(w, "%4.0fs %s\n", time.Since(begin).Seconds(), text) }
 	fmt.Fprintln(w)
 	workloads := []string{"deployment/" + Name}
 	if in.values.podNetwork.On() {
 		workloads = append(workloads, "deployment/netbridge-controller", "daemonset/netbridge-agent")
 	}
 	for _, name := range workloads {
-		progress("waiting for " + name)
-		if _, err := k.Output(ctx, "rollout", "status", name, "--timeout="+in.Test.Timeout.String()); err != nil {
+		say("waiting for " + name)
+		if err := in.awaitRollout(ctx, name, in.Test.Timeout); err != nil {
 			r := k.Status(ctx)
 			r.Add(check(Name, name, "", err, "kubectl -n "+k.Namespace+" describe pods"))
 			return unfinished(ctx, w, r)
 		}
 	}
-	progress("waiting for the Nodes and the agents")
+	say("waiting for the Nodes and the agents")
 	status := await(ctx, in.Test.Timeout, in.status)
 	if status.Err() != nil {
 		return unfinished(ctx, w, status)
@@ -52,15 +51,16 @@ func (in *installation) verify(ctx context.Context, w io.Writer) error {
 	}
 	for _, vn := range in.goal.VirtualNodes {
 		i := slices.IndexFunc(nodes, func(n corev1.Node) bool {
-			return vn.HasNode(n.Name) && takesPods(&n) && !in.isDown(&n) && hasRoomForTest(&n, vn, clients)
+			return vn.HasNode(n.Name) && takesPods(&n) && nodeReady(&n) == nil && !in.isDown(&n) &&
+				!isSkipped(status, &n) && hasRoomForTest(&n, vn, clients)
 		})
 		if i < 0 {
-			progress("virtual node " + vn.Name + " is not tested, because it has no Node that takes pods and has room")
+			say("virtual node " + vn.Name + " is not tested, because it has no Node that takes pods and has room")
 			continue
 		}
 		test := in.Test
 		test.Node = nodes[i].Name
-		progress("testing Node " + test.Node)
+		say("testing Node " + test.Node)
 		r := test.Run(ctx, k)
 		if r.Err() != nil || ctx.Err() != nil {
 			r.Add(k.Status(ctx).Checks...)
@@ -72,10 +72,16 @@ func (in *installation) verify(ctx context.Context, w io.Writer) error {
 	}
 	for _, n := range nodes {
 		if !hasNode(&in.goal, n.Name) {
-			progress("the values no longer have Node " + n.Name + ": run kubectl delete node " + n.Name)
+			say("the values no longer have Node " + n.Name + ": run kubectl delete node " + n.Name)
 		}
 	}
-	progress("nomad-kubelet is ready")
+	say("nomad-kubelet is ready")
+	if left := leftOut(status); len(left.Checks) > 0 {
+		fmt.Fprint(w, "\nThese machines are left out. After a repair, they join without this command.\n\n")
+		if err := left.WriteChecks(w); err != nil {
+			return err
+		}
+	}
 	if n := status.Count(report.Warn); n > 0 {
 		fmt.Fprintf(w, "\nThe command status has %d warnings.\n", n)
 	}
@@ -156,10 +162,18 @@ func (k Kubectl) AwaitStatus(ctx context.Context, timeout time.Duration) *report
 }
 
 func await(ctx context.Context, timeout time.Duration, status func(context.Context) *report.Report) *report.Report {
-	r, deadline := status(ctx), time.Now().Add(timeout)
+	var r *report.Report
 	// Poll, because there is no way to watch the results of doctor.
-	for r.Err() != nil && time.Now().Before(deadline) && timeutil.Sleep(ctx, 2*time.Second) {
-		r = status(ctx)
-	}
+	_ = poll(ctx, timeout, func() error { r = status(ctx); return firstFailure(r) }) // the report has the error
 	return r
+}
+
+// firstFailure returns nil if no check has failed.
+func firstFailure(r *report.Report) error {
+	for _, c := range r.Checks {
+		if c.Result == report.Fail {
+			return fmt.Errorf("%s: %s: %s (%d fail)", c.Where, c.What, c.Found, r.Count(report.Fail))
+		}
+	}
+	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/progress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -49,6 +50,7 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 	if err != nil {
 		r.Add(check(Name, "Nodes", "", err, ""))
 	}
+	nodes = withoutUnreadyClients(r, nodes)
 	if t.VMImage != "" && len(nodes) > 0 && !slices.ContainsFunc(nodes, runsVMs) {
 		r.Add(check(Name, "--vm-image", "", errors.New("no tested Node has a client with qemu"), "see docs/vms/overview.md"))
 	}
@@ -185,6 +187,7 @@ func (t *nodeTest) call(ctx context.Context, pod, service string) {
 // step repeats a kubectl command until it succeeds and its output contains want. It reports whether that happened.
 func (t *nodeTest) step(ctx context.Context, what, want string, args ...string) bool {
 	begin := time.Now()
+	progress.Waiting(ctx, "Node "+t.node+": "+what)
 	var last error
 	err := wait.PollUntilContextTimeout(ctx, time.Second, t.Timeout, true, func(ctx context.Context) (bool, error) {
 		out, err := t.kubectl.Output(ctx, args...)
@@ -193,6 +196,9 @@ func (t *nodeTest) step(ctx context.Context, what, want string, args ...string) 
 		}
 		if ctx.Err() == nil {
 			last = err
+		}
+		if err != nil {
+			progress.Waiting(ctx, fmt.Sprintf("Node %s: %s: %v", t.node, what, err))
 		}
 		return err == nil, nil
 	})

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -67,11 +68,7 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 		r.Add(check(Name, "Deployment", "", err, "install the Helm chart, or select its namespace with -n"))
 		return r
 	default:
-		found := fmt.Sprintf("%d of %d replicas are ready", d.Status.ReadyReplicas, d.Status.Replicas)
-		if d.Status.ReadyReplicas < max(1, d.Status.Replicas) {
-			err = errors.New(found)
-		}
-		r.Add(check(Name, "Deployment", found, err, "kubectl -n "+k.Namespace+" describe pods\n"+logs))
+		r.Add(k.replicas(ctx, &d, "kubectl -n "+k.Namespace+" describe pods\n"+logs)...)
 	}
 	installed := k.useInstalled(ctx)
 	hasNode := func(n config.VirtualNode) bool { return !n.NodePerClient || n.Autoscale == nil }
@@ -79,36 +76,65 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 	if err != nil && (!errors.Is(err, errNoNodes) || slices.ContainsFunc(installed.VirtualNodes, hasNode)) {
 		r.Add(check(Name, "Nodes", "", err, logs))
 	}
+	out, err := doctor(ctx)
+	var inPod report.Report
+	if invalid := json.Unmarshal(out, &inPod); invalid != nil {
+		inPod.Add(check(Name, "doctor", "", cmp.Or(err, invalid), logs))
+	}
 	for _, n := range nodes {
+		if isSkipped(&inPod, &n) && readyCondition(&n).Status == corev1.ConditionFalse {
+			continue // doctor has the cause. The Node of a lost client is Unknown, and fails, because it can have pods
+		}
 		r.Add(check(Name, nodeCheck(&n), "Ready", nodeReady(&n), logs))
 		if serves {
 			r.Add(k.kubeletAPI(ctx, &n))
 		}
 	}
 	r.Add(k.namespaces(ctx, nodes)...)
-	out, err := doctor(ctx)
-	var inPod report.Report
-	if invalid := json.Unmarshal(out, &inPod); invalid != nil {
-		r.Add(check(Name, "doctor", "", cmp.Or(err, invalid), logs))
-	}
 	r.Add(inPod.Checks...)
 	r.Add(k.networkCredentials(ctx)...)
 	return r
 }
 
+// replicas checks the Deployment, and names the regular nodes that are down. A replica there is no failure.
+func (k Kubectl) replicas(ctx context.Context, d *appsv1.Deployment, remedy string) []report.Check {
+	var down downNodes
+	var stranded int32
+	kube, _, err := k.Client()
+	if err == nil { // after an error, no replica is excused; other checks report a missing permission
+		down, _ = readDownNodes(ctx, kube)
+		stranded, _, _ = down.unready(ctx, kube, d)
+	}
+	found := fmt.Sprintf("%d of %d replicas are ready", d.Status.ReadyReplicas, d.Status.Replicas)
+	if d.Status.ReadyReplicas < max(1, d.Status.Replicas-stranded) {
+		err = errors.New(found)
+	}
+	return append(down.checks(), check(Name, "Deployment", found, err, remedy))
+}
+
+// isSkipped reports whether a Node is that of a client that gets no pods.
+func isSkipped(r *report.Report, n *corev1.Node) bool {
+	id := n.Labels[nodelabels.ClientID]
+	return id != "" && slices.ContainsFunc(r.Checks, func(c report.Check) bool { return c.SkippedClient == id })
+}
+
 // nodeCheck is the name of the check that a Node is Ready.
 func nodeCheck(n *corev1.Node) string { return "Node " + n.Name }
 
-func nodeReady(n *corev1.Node) error {
-	message := ""
+func readyCondition(n *corev1.Node) corev1.NodeCondition {
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
-			if message = c.Message; c.Status == corev1.ConditionTrue {
-				return nil
-			}
+			return c
 		}
 	}
-	return errors.New("not Ready: " + message)
+	return corev1.NodeCondition{}
+}
+
+func nodeReady(n *corev1.Node) error {
+	if c := readyCondition(n); c.Status != corev1.ConditionTrue {
+		return errors.New("not Ready: " + c.Message)
+	}
+	return nil
 }
 
 // envValue matches the value of an environment variable in kubectl's JSON output. It also matches the annotation in

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/progress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
@@ -61,10 +62,12 @@ func (s *systemJobs) run(ctx context.Context, j systemJob) error {
 		if len(full) == 0 {
 			break
 		}
+		progress.Waiting(ctx, some(full))
 		if time.Now().After(end) {
 			return fmt.Errorf("the room is gone:\n    %s\n%s", strings.Join(full, "\n    "), makeRoom)
 		}
 	}
+	progress.Waiting(ctx, "Nomad has not scheduled the job yet")
 	done, _, err := s.nomad.Jobs().Register(j.Job, write(ctx, *j.Namespace))
 	for end := time.Now().Add(settleTime); err == nil; timeutil.Sleep(ctx, 100*time.Millisecond) {
 		var eval *api.Evaluation
@@ -106,6 +109,16 @@ func (s *systemJobs) check(ctx context.Context, nodes []config.VirtualNode) (n n
 	}
 	n.needsAction = len(n.lines) > 1
 	return n, refusal, nil
+}
+
+// checkLateClients fails if our jobs would evict others on a client that may be about to report the runtime.
+func (s *systemJobs) checkLateClients(ctx context.Context, nodes []config.VirtualNode) error {
+	clients, err := readRooms(ctx, s.nomad)
+	late := func(c clientRoom) bool { return !c.hasRuntime && slices.ContainsFunc(nodes, c.isIn) }
+	if full := shortages(clients, s.all, late); len(full) > 0 && !s.mayPreempt {
+		return fmt.Errorf("a full client does not report the package: %s", some(full))
+	}
+	return err
 }
 
 // shortages has a line for each selected client on which the jobs do not fit.

@@ -10,10 +10,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/progress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/abandoned"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/allocgc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
@@ -60,7 +63,27 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 			"select that cluster with --context. If it is gone for good, use a cluster without nomad-kubelet, and "+
 			"first run nomad-setup --rotate --apply there", values, cluster)
 	}
+	if err != nil || len(p) == 0 {
+		return p, err
+	}
+	down, err := readDownNodes(ctx, c.kube)
+	if len(down) > 0 {
+		c.Warnings = append(c.Warnings, "These regular nodes are not Ready: "+some(down)+
+			"\nOur pods there are deleted without a wait, and stop when their node is back.")
+	}
 	return p, err
+}
+
+// lostClients returns the names of the clients of the virtual nodes to which Nomad has no contact.
+func (c *Clusters) lostClients(ctx context.Context, cfg *config.Config) (names []string, err error) {
+	clients, _, err := c.Nomad.Nodes().List(query(ctx, ""))
+	for _, n := range clients {
+		lost := n.Status == api.NodeStatusDown || n.Status == api.NodeStatusDisconnected
+		if lost && slices.ContainsFunc(cfg.VirtualNodes, clientRoom{NodeListStub: n}.isIn) {
+			names = append(names, printable.Line(n.Name))
+		}
+	}
+	return names, err
 }
 
 func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, drain bool) error {
@@ -78,10 +101,23 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 	}
 	if drain && len(nodes) > 0 {
 		args := append([]string{"drain", "--ignore-daemonsets", "--delete-emptydir-data", "--force"}, nodes...)
+		lost, err := c.lostClients(ctx, cfg)
+		if err != nil {
+			return err
+		}
+		if len(lost) > 0 { // nobody can confirm the end of their pods
+			args = append(args, "--skip-wait-for-delete-timeout=30")
+			c.Warnings = append(c.Warnings, "Nomad has lost these clients: "+some(lost)+
+				"\nThe drain gives up on a pod 30 seconds after its grace period. If such a machine still runs, turn it off:"+
+				"\nits pods would run beside their replacements.")
+		}
 		cmd := c.kubectl.Command(ctx, args...)
-		cmd.Stderr = os.Stderr // shows why the drain waits
+		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr // shows why the drain waits
 		p.add("drain Node "+strings.Join(nodes, ", "),
-			"This deletes all pods on Nomad. It waits for PodDisruptionBudgets.", cmd.Run)
+			"This deletes all pods on Nomad. It waits for PodDisruptionBudgets.", func() error {
+				progress.Waiting(ctx, "some pods have not ended: kubectl nomad pods lists them")
+				return cmd.Run()
+			})
 	}
 	// Delete the Deployment first. Otherwise, nomad-kubelet would still run, and would register the deleted Nodes
 	// again.
@@ -99,15 +135,27 @@ func (c *Clusters) planDrain(ctx context.Context, p *Plan, cfg *config.Config, d
 func (c *Clusters) planDelete(ctx context.Context, p *Plan, objects ...string) error {
 	found, err := c.kubectl.Output(ctx, append([]string{"get", "--ignore-not-found", "-o=name"}, objects...)...)
 	for object := range strings.FieldsSeq(string(found)) {
-		p.add("delete "+object, "", func() error {
-			_, err := c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", "--timeout=5m", object)
-			if err != nil {
-				return fmt.Errorf("%w: if a pod stays Terminating, run kubectl delete pod --force", err)
-			}
-			return nil
-		})
+		p.add("delete "+object, "", func() error { return c.deleteWithPods(ctx, object) })
 	}
 	return err
+}
+
+func (c *Clusters) deleteWithPods(ctx context.Context, object string) error {
+	if _, err := c.kubectl.Output(ctx, "delete", "--cascade=foreground", "--ignore-not-found", "--wait=false", object); err != nil {
+		return err
+	}
+	return poll(ctx, 5*time.Minute, func() error {
+		// An object without the timestamp is a new one.
+		deleted, err := c.kubectl.Output(ctx, "get", "--ignore-not-found", "-o=jsonpath={.metadata.deletionTimestamp}", object)
+		if err != nil || len(deleted) == 0 {
+			return err
+		}
+		ending, err := c.releasePods(ctx)
+		if len(ending) > 0 {
+			return fmt.Errorf("%s: if that lasts, run kubectl delete pod --force", some(ending))
+		}
+		return cmp.Or(err, errors.New("it still has a finalizer"))
+	})
 }
 
 // isRunning reports whether nomad-kubelet has a ready replica. Without one, the virtual nodes cannot be drained.
@@ -241,6 +289,7 @@ func (c *Clusters) purge(ctx context.Context, namespace, id string) error {
 	if _, _, err := c.Nomad.Jobs().DeregisterOpts(id, o, write(ctx, namespace)); err != nil {
 		return err
 	}
+	progress.Waiting(ctx, "its tasks have not ended: nomad alloc status -namespace "+namespace)
 	return allocgc.Stopped(ctx, c.Nomad, namespace, id)
 }
 
