@@ -90,7 +90,7 @@ func (s *Server) containerLogs(w http.ResponseWriter, r *http.Request) {
 // sendLog copies the log from the agent on the pod's client to the response.
 func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o corev1.PodLogOptions) {
 	if t.client == "" {
-		fail(w, http.StatusNotFound, fmt.Errorf("the logs of pod %q are gone: Nomad has removed its allocation", t.pod.Name))
+		failMissingLog(w, fmt.Errorf("the logs of pod %q are gone: Nomad has removed its allocation", t.pod.Name))
 		return
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
@@ -106,7 +106,11 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 		if errors.As(err, &answer) {
 			code = answer.Status
 		}
-		fail(w, code, fmt.Errorf("container %q in pod %q: %w", t.container, t.pod.Name, err))
+		if err = fmt.Errorf("container %q in pod %q: %w", t.container, t.pod.Name, err); code == http.StatusNotFound {
+			failMissingLog(w, err)
+		} else {
+			fail(w, code, err)
+		}
 		return
 	}
 	defer log.Close()
@@ -134,6 +138,13 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 	}
 	_, _ = io.WriteString(out, notice) // fails if the reader has gone
 	panic(http.ErrAbortHandler)
+}
+
+// failMissingLog does not answer with 404, whose text the API server replaces by one that says that the pod is missing
+// (k8s.io/apiserver/pkg/registry/generic/rest/response_checker.go).
+func failMissingLog(w http.ResponseWriter, err error) {
+	fail(w, http.StatusBadRequest, fmt.Errorf("%w. Nomad's garbage collection deletes the logs of ended pods: "+
+		`see "Logs are missing" in docs/operate/troubleshooting.md`, err))
 }
 
 // lineWriter notes whether its text ends within a line.

@@ -101,6 +101,8 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.profile.PodsPerClient))
 	case p.pressured:
 		return because(reasonEvicted, messagePressure)
+	case c.stoppedByOthers(p):
+		return because(reasonInterrupted, "Somebody has stopped the pod's Nomad job "+p.entry.Job.ID)
 	default:
 		if ct := c.interrupted(p); ct != nil {
 			return because(reasonInterrupted, fmt.Sprintf("Container %s has exited with code 0 after a signal from "+
@@ -151,6 +153,11 @@ func (p *pass) migrated() bool {
 
 // disrupt takes the next step to end a disrupted pod.
 func (c *Controller) disrupt(ctx context.Context, p *pass, d disruption) (time.Duration, error) {
+	if d.reason == reasonInterrupted && len(liveAll(p.entry)) == 0 {
+		if _, delay, _ := c.statusView(p); delay > 0 {
+			return delay, nil // the exit code is on its way
+		}
+	}
 	p.disrupted = true
 	if c.disruptions.swap(p.pod.UID, d) != d && p.pod.Status.Reason != d.reason {
 		c.Recorder.Event(p.pod, corev1.EventTypeWarning, d.reason, d.message)

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -134,5 +135,10 @@ func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[strin
 
 // fail sets the pod's phase to Failed, which is final.
 func (c *Controller) fail(ctx context.Context, p *pass, reason, message string) error {
-	return c.patchStatus(ctx, p, translate.FailedStatus(p.pod, p.alloc, reason, truncate(message, 2000), c.facts(p)))
+	pod := *p.pod
+	if reason == reasonLost { // a disruption, even if no container is left to stop
+		c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reason, message)
+		pod.Status = translate.DisruptedStatus(p.pod, reason, message, p.now)
+	}
+	return c.patchStatus(ctx, p, translate.FailedStatus(&pod, p.alloc, reason, truncate(message, 2000), c.facts(p)))
 }
