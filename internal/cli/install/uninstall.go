@@ -306,8 +306,11 @@ func (c *Clusters) removeAgents(ctx context.Context, namespace, job string, meta
 	if err != nil {
 		return err
 	}
+	clients, _, err := c.Nomad.Nodes().List(query(ctx, ""))
 	for _, a := range allocs {
-		if a.ClientStatus == api.AllocClientStatusRunning {
+		// The allocation of a system job stays "running" on a disconnected client.
+		reachable := func(n *api.NodeListStub) bool { return n.ID == a.NodeID && n.Status == api.NodeStatusReady }
+		if a.ClientStatus == api.AllocClientStatusRunning && slices.ContainsFunc(clients, reachable) {
 			unset := &api.NodeMetaApplyRequest{NodeID: a.NodeID, Meta: meta}
 			err = errors.Join(err, errorOf(c.Nomad.Nodes().Meta().Apply(unset, query(ctx, ""))))
 		}

@@ -10,7 +10,7 @@ import (
 
 // confirm asks the registry for an image that a pull may have got without it: if Docker has the manifest of a digest, a
 // pull succeeds with any login, and in any repository. The request counts towards the limit of Docker Hub, and ignores
-// some mirrors. So it follows the pull, when the image's ID tells whether it may be private.
+// some mirrors. So it follows the pull, and only for an image ID that may be private.
 func (p *Puller) confirm(ctx context.Context, key, name, auth string) error {
 	if !strings.Contains(name, "@") {
 		return nil
