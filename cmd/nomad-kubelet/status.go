@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
@@ -60,9 +61,10 @@ The command runs doctor in a pod of nomad-kubelet, so it needs no access to Noma
 The exit code is 1 if a check fails.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if wait {
+			if wait || term.IsTerminal(int(os.Stdout.Fd())) {
 				defer explainPauses(cmd)()
-			} else {
+			}
+			if !wait {
 				timeout = 0
 			}
 			r := k.AwaitStatus(cmd.Context(), timeout)

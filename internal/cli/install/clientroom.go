@@ -119,9 +119,7 @@ func readRooms(ctx context.Context, nomad *api.Client) (rooms []clientRoom, err 
 		if r := n.ReservedResources; r != nil {
 			c.total = c.total.above(size{int64(r.Memory.MemoryMB), int64(r.Cpu.CpuShares), int64(r.Disk.DiskMB)})
 		}
-		if docker := n.Drivers[translate.DriverDocker]; docker != nil {
-			c.hasRuntime = slices.Contains(strings.Split(docker.Attributes[translate.RuntimesAttribute], ","), runtimespec.Runtime)
-		}
+		c.hasRuntime = hasRuntime(n)
 		for _, a := range byClient[n.ID] {
 			if c.used = c.used.plus(a.size(version)); a.DesiredStatus == api.AllocDesiredStatusRun {
 				c.byJob[jobKey{a.Namespace, a.JobID}] = a.size(version)
@@ -130,4 +128,10 @@ func readRooms(ctx context.Context, nomad *api.Client) (rooms []clientRoom, err 
 		rooms = append(rooms, c)
 	}
 	return rooms, nil
+}
+
+// hasRuntime reports whether a client's Docker has the runtime of our package.
+func hasRuntime(n *api.NodeListStub) bool {
+	docker := n.Drivers[translate.DriverDocker]
+	return docker != nil && slices.Contains(strings.Split(docker.Attributes[translate.RuntimesAttribute], ","), runtimespec.Runtime)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/progress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -163,6 +164,7 @@ func (k Kubectl) AwaitStatus(ctx context.Context, timeout time.Duration) *report
 
 func await(ctx context.Context, timeout time.Duration, status func(context.Context) *report.Report) *report.Report {
 	var r *report.Report
+	progress.Waiting(ctx, "the checks of the Nodes and the clients are running")
 	// Poll, because there is no way to watch the results of doctor.
 	_ = poll(ctx, timeout, func() error { r = status(ctx); return firstFailure(r) }) // the report has the error
 	return r

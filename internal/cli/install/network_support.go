@@ -51,6 +51,9 @@ func (n *network) kernelProblem(ctx context.Context, nodes []config.VirtualNode)
 	if err != nil {
 		return "", err
 	}
+	if slices.ContainsFunc(clients, hasRuntime) { // the others are left out, and client-setup warns there
+		clients = slices.DeleteFunc(clients, func(c *api.NodeListStub) bool { return !hasRuntime(c) })
+	}
 	old := make([]string, len(clients))
 	var requests errgroup.Group
 	requests.SetLimit(8)
