@@ -35,6 +35,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadvolumes"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/pullahead"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeaccess"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/volumeops"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/waiting"
@@ -150,7 +151,12 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	serverVersion, _ := utilversion.ParseGeneric(apiServer.GitVersion) // nil if it has another form
 	machines := fleet.New(clients, agentConns.IsConnected, clock.RealClock{})
 	machines.DiskPressure = p.Config.DiskPressure
-	otherJobs := &nomadclients.OtherJobs{Nomad: p.Nomad, Cluster: p.Cluster, Log: p.Log.Named("clients")}
+	otherJobs := &nomadclients.OtherJobs{Nomad: p.Nomad, Cluster: p.Cluster, Log: p.Log.Named("clients"), Usage: p.newUsage()}
+	ledger, shared := t.ledger, caches.New(p.Kube, p.Config.VirtualNodes...)
+	rooms := room.New(room.Options{
+		Kube: p.Kube, AsNode: p.AsNode, Caches: shared, Nomad: p.Nomad, Cluster: p.Cluster, Fleet: machines,
+		Usage: otherJobs.Usage, Recorder: recorder, Log: p.Log.Named("room"),
+	})
 	var (
 		ctrl        *pods.Controller
 		nodes       []*virtualNode
@@ -160,7 +166,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	)
 	byName := map[string]view{}
 	for i, vn := range p.Config.VirtualNodes {
-		v := newVirtualNode(clientnodes.Options{AsNode: p.AsNode, Fleet: machines, OtherJobs: otherJobs, Node: node.Options{
+		v := newVirtualNode(clientnodes.Options{AsNode: p.AsNode, Fleet: machines, Offers: rooms.Offers, Node: node.Options{
 			Config: vn, Clients: clients, Kube: p.Kube, AsNode: p.AsNode[vn.Name], Region: region, NodeIP: p.NodeIP,
 			Port: int32(p.Config.Kubelet.Port + i), Version: version, Recorder: recorder,
 			AddressType: p.Config.Kubelet.AddressType, Cluster: p.Cluster, Log: p.Log.Named("node").With("node", vn.Name),
@@ -179,13 +185,12 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 			n.Refused()
 		}
 	}
-	ledger, shared := t.ledger, caches.New(p.Kube, p.Config.VirtualNodes...)
 	ctrl = pods.New(pods.Options{
 		Kube: p.Kube, AsNode: p.AsNode, Nomad: p.Nomad, Agents: agentConns, Cluster: p.Cluster, Nodes: views,
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
 		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger, Config: p.Config, Caches: shared,
-		WentBack: t.restart,
+		WentBack: t.restart, Room: rooms,
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)
@@ -214,6 +219,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 				return nil
 			case <-changed:
 				ctrl.RequeueWaiting()
+				rooms.Changed()
 			}
 		}
 	})
@@ -223,9 +229,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 		HasVolumes: agentConns.HasVolumes, OrphanGuard: p.Config.OrphanGuard.Duration,
 		Seated: func() bool { listed, _ := ctrl.Progress(); return listed && ctrl.FollowsNomad() },
 	})
-	if p.Config.ReadsOtherJobs() {
-		g.Go(func() error { otherJobs.Run(ctx); return nil })
-	}
+	g.Go(func() error { otherJobs.Run(ctx); return nil })
 	for i, v := range nodes {
 		vn, o := v.config, v.views[0].kubeletOptions(ctrl, agentConns, p.Log)
 		o.Config, o.NodeIP, o.Port = p.Config.Kubelet, p.NodeIP, p.Config.Kubelet.Port+i
@@ -275,6 +279,18 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 		return err
 	}
 	return nil
+}
+
+// newUsage returns the Usage of all Nomad namespaces if the configuration needs that, and otherwise of those of the pods.
+func (p *Provider) newUsage() *nomadclients.Usage {
+	if p.Config.ReadsOtherJobs() {
+		return nomadclients.NewUsage(api.AllNamespacesNamespace)
+	}
+	var namespaces []string
+	for _, n := range p.Config.VirtualNodes {
+		namespaces = append(namespaces, n.Namespace)
+	}
+	return nomadclients.NewUsage(namespaces...)
 }
 
 func (p *Provider) reclaimNomadVolumes(ctx context.Context, shared *caches.Caches, recorder record.EventRecorder) {

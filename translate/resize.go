@@ -8,30 +8,31 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// Reservation returns what Nomad would reserve for the job of a pod of containers.
-func Reservation(pod *corev1.Pod, node NodeProfile) podsize.Reservation {
+// Outline returns the task group of a pod, with only what decides its size. It needs only the resources and the restart
+// policies of the containers.
+func Outline(pod *corev1.Pod, node NodeProfile) *api.TaskGroup {
 	b := newBuilder(pod, Inputs{Node: node, Layout: LayoutInputs})
 	b.findRuntime()
 	b.group = &api.TaskGroup{}
-	var inits, sidecars, mains podsize.Reservation
 	for _, c := range b.containers() {
 		b.newTask(c)
-		b.resources(c)
-		sum := &mains
-		if c.sidecar {
-			sum = &sidecars
-		} else if c.init {
-			sum = &inits
+		if b.resources(c); c.init {
+			c.task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPrestart, Sidecar: c.sidecar}
 		}
-		sum.MHz += int64(*c.task.Resources.CPU)
-		sum.MB += int64(*c.task.Resources.MemoryMB)
 	}
-	mains = mains.Max(inits)
-	return podsize.Reservation{MHz: mains.MHz + sidecars.MHz, MB: mains.MB + sidecars.MB}
+	b.disk()
+	return b.group
+}
+
+// Reservation returns what Nomad would reserve for the job of a pod of containers.
+func Reservation(pod *corev1.Pod, node NodeProfile) podsize.Reservation {
+	size := jobsize.OfGroup(Outline(pod, node))
+	return podsize.Reservation{MHz: size.MHz, MB: size.MemoryMB}
 }
 
 // GrowthJob returns a job that only reserves, on the client of a pod that has outgrown its own job.

@@ -119,6 +119,14 @@ rules:
   - apiGroups: [batch]
     resources: [cronjobs]
     verbs: [list]
+  # Prefer victims whose budget allows a preemption.
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch]
+  # Move the pod of a Job off a full client only if the Job has retries to spare.
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get]
   # Read the UID of kube-system, which is the cluster ID in the IDs of Nomad jobs.
   - apiGroups: [""]
     resources: [namespaces]

@@ -8,11 +8,13 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -34,8 +36,10 @@ type Client struct {
 	// Duplicate is true if the client also has another Node. This one is then retired.
 	Duplicate bool
 	// Pool is the Node of the whole pool. It knows the settings of Nomad's servers.
-	Pool      *Node
-	Fleet     *fleet.Fleet
+	Pool   *Node
+	Fleet  *fleet.Fleet
+	Offers *room.Offers
+	// OtherJobs is ignored.
 	OtherJobs *nomadclients.OtherJobs
 }
 
@@ -59,20 +63,16 @@ func (c *Client) asReady() (set []nomadclients.ClientInfo) {
 	return set
 }
 
-// subtractOthers lowers allocatable by what other jobs and the pods of other Nodes have on the client.
-func (c *Client) subtractOthers(s *poolSummary) {
-	jobs, pods := c.OtherJobs.On(c.ID), c.Fleet.OtherPods(c.ID, c.Node)
-	mhz, memoryMB := pods.MilliCPU*int64(s.mhzPerCore)/1000, (pods.Memory+1<<20-1)>>20
-	for name, taken := range s.resourceList(jobs.MHz+mhz, jobs.MemoryMB+memoryMB, jobs.DiskMB, 0, jobs.Devices) {
-		left, ok := s.allocatable[name]
-		if !ok {
-			continue
-		}
-		if left.Sub(taken); left.Sign() < 0 {
-			left.Set(0)
-		}
-		s.allocatable[name] = left
+// allocatable returns the Node's offer. Until that is known, the adopted one stays, and a new Node takes no pods.
+func (c *Client) allocatable(all corev1.ResourceList, adopted *corev1.NodeStatus) corev1.ResourceList {
+	if offer := c.Offers.Of(c.Node, c.ID); offer != nil {
+		return offer
 	}
+	if adopted != nil {
+		return adopted.Allocatable.DeepCopy()
+	}
+	all[corev1.ResourcePods] = resource.MustParse("0")
+	return all
 }
 
 // fault returns why the client cannot run pods, or the zero value.

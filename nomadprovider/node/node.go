@@ -297,7 +297,9 @@ func (n *Node) summarize() poolSummary {
 		return summarize(n.o.Clients.List(), c.NodePool, c.Datacenters, c.PodsPerClient)
 	}
 	sum := n.o.Client.summarize(c.PodsPerClient)
-	n.o.Client.subtractOthers(&sum)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	sum.allocatable = n.o.Client.allocatable(sum.allocatable, n.adopted)
 	return sum
 }
 

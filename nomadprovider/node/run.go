@@ -134,6 +134,10 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 	defer due.Stop()
 	wasOK, _, _ := n.o.Clients.Healthy()
 	pending := true
+	var offered <-chan struct{}
+	if c := n.o.Client; c != nil {
+		offered = c.Offers.Changed(c.Node)
+	}
 	repair := func() bool {
 		err := n.repair(ctx, lister)
 		if err != nil {
@@ -164,6 +168,7 @@ func (n *Node) loop(ctx context.Context, stop context.CancelCauseFunc, registere
 		case <-n.retaint:
 			repair()
 			continue
+		case <-offered:
 		case <-tick.C():
 			if !repair() {
 				return

@@ -10,7 +10,7 @@ import (
 // check is needed because a pod that sets spec.nodeName bypasses kube-scheduler. Nomad's own check is not enough: on a
 // client with two addresses, Nomad can assign the same port twice (nomad/structs/network.go, AssignPorts).
 //
-// A lack of other resources, such as memory, is for Nomad to find; see refused.go.
+// A lack of other resources, such as memory, is for Nomad to find; see room.go.
 
 const (
 	// byHostPort is the name of the informer index that finds pods by host port.

@@ -31,6 +31,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
@@ -66,7 +67,7 @@ type Agents interface {
 	KillVM(ctx context.Context, client, vm string) error
 }
 
-// Options configures a [Controller]. APIServer, Caches, Config, Fleet, Ledger and the functions are optional.
+// Options configures a [Controller]. APIServer, Caches, Config, Fleet, Ledger, Room and the functions are optional.
 type Options struct {
 	Kube   kubernetes.Interface
 	AsNode connect.NodeClients
@@ -82,6 +83,8 @@ type Options struct {
 	Fleet *fleet.Fleet
 	// Ledger gets the reservations of claims. It must be empty.
 	Ledger *reservation.Ledger
+	// Room moves and preempts pods that do not fit, and keeps room for others. The controller runs it. It needs Refused.
+	Room *room.Room
 	// Disks is [agents.Agents.Disks]. Without it, the controller ignores full disks.
 	Disks func(ctx context.Context, client string, containers bool) (agentapi.Disks, error)
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
@@ -94,7 +97,7 @@ type Options struct {
 	OrphanGuard time.Duration
 	// Workers is the number of pods that are reconciled at the same time. One namespace gets four fifths of them.
 	Workers int
-	// Refused, if set, is called with the name of a client's Node when Nomad cannot place a pod on that client.
+	// Refused, if set, is called with the name of a client's Node before a pod moves away from it.
 	Refused func(node string)
 	// WentBack, if set, is called when Nomad's jobs have gone back in time. The controller should then be replaced.
 	WentBack func()
@@ -247,6 +250,9 @@ func (c *Controller) Run(ctx context.Context) {
 		c.enqueue(uid)
 	}
 	wg.Go(func() { c.Fleet.CountRecoveries(ctx, c.RequeueWaiting) })
+	if c.Room != nil {
+		wg.Go(func() { c.Room.Run(ctx, sharing{c}) })
+	}
 	wg.Go(func() { c.loadLedger(ctx) })
 	wg.Go(func() { c.watchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })

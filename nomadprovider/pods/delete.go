@@ -98,6 +98,7 @@ func (c *Controller) stopJob(ctx context.Context, job allocs.Job) error {
 type deletion struct {
 	deleted, forced, hadEphemeral bool
 	namespace, driver             string // in Nomad
+	pod                           *corev1.Pod
 }
 
 // deletedByForce reports whether a pod is gone, or is kept only by its finalizers.
@@ -110,7 +111,7 @@ func (c *Controller) markDeleted(pod *corev1.Pod) {
 	c.expectNoJob(pod.UID, namespace)
 	c.deletions.swap(pod.UID, deletion{
 		deleted: true, forced: deletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
-		namespace: namespace, driver: c.driver(pod),
+		namespace: namespace, driver: c.driver(pod), pod: pod,
 	})
 }
 
@@ -146,6 +147,9 @@ func (c *Controller) cleanUp(
 		if err != nil || wait > 0 {
 			return wait, err
 		}
+	}
+	if (sharing{c}).keepsRoom(s.pod, entry, true) {
+		return holdPoll, nil
 	}
 	var forAgent time.Duration
 	if s.forced {

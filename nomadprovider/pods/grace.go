@@ -102,7 +102,11 @@ func (c *Controller) expectsAgent(id string) bool {
 // endContainers stops all containers of a pod. Containers that still run after the grace period are killed.
 func (c *Controller) endContainers(ctx context.Context, p *pass, grace time.Duration) (time.Duration, error) {
 	uid, outdated := p.pod.UID, c.reportsOutdated(p)
-	if p.vmWaits() && !outdated {
+	stops := p.vmWaits() && !outdated
+	if (sharing{c}).keepsRoom(p.pod, p.entry, stops) {
+		return holdPoll, nil
+	}
+	if stops {
 		if err := c.stopJob(ctx, p.entry.Job); err != nil {
 			return 0, err
 		}
@@ -125,6 +129,9 @@ func (c *Controller) endContainers(ctx context.Context, p *pass, grace time.Dura
 		if left := c.endBy(uid, grace).at.Sub(c.Clock.Now()) + c.claims.TimeToRelease(p.pod.UID); left > 0 {
 			return left, nil
 		}
+	}
+	if (sharing{c}).keepsRoom(p.pod, p.entry, true) {
+		return holdPoll, nil
 	}
 	if err := c.stopJob(ctx, p.entry.Job); err != nil {
 		return 0, err

@@ -41,6 +41,7 @@ func (c *Controller) podInformer(node string) cache.SharedIndexInformer {
 
 // enqueueWithPolicies adds a pod to the reconcile queue and to the queue of the NetworkPolicy check.
 func (c *Controller) enqueueWithPolicies(uid types.UID) {
+	c.Room.Changed()
 	c.enqueue(uid)
 	c.policies.Enqueue(uid)
 }
@@ -51,6 +52,7 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 		c.enqueueWithPolicies(pod.UID)
 		return
 	}
+	c.Room.Changed()
 	c.recordImageChanges(old, pod)
 	// If labels or annotations have changed, check the NetworkPolicies again and refresh the downward API values.
 	if !maps.Equal(old.Labels, pod.Labels) || !maps.Equal(old.Annotations, pod.Annotations) {

@@ -87,6 +87,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	if entry.Unplaced != "" {
 		p.entry.Unplaced += c.Fleet.Explain(pod, entry.Failure, &p.profile)
 	}
+	if avoidsClient(entry) {
+		p.entry.Unplaced += "; a client keeps its room for another pod for some seconds"
+	}
 	c.updateSeat(p)
 	if p.alloc != nil {
 		c.reach(uid, podPlaced)
@@ -116,8 +119,6 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, c.stopFinished(ctx, p)
 	case !registered:
 		return c.unlessExpired(ctx, p, c.start)
-	case p.alloc == nil && p.entry.Unplaced != "" && p.failsIfRefused():
-		return c.refuse(ctx, p, p.entry.Unplaced)
 	case c.lacksMachineType(p) || c.withdrawn(p):
 		return 0, c.withdraw(ctx, p)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:

@@ -51,14 +51,15 @@ func (c *Controller) withdrawn(p *pass) bool {
 		(p.alloc == nil || !p.mayHaveRun() || p.driver == translate.DriverMock) // a mock runs nothing
 }
 
-// withdrawIfRoom purges an unplaced job that avoids a client which is no longer full, or whose pod was resized. A job
-// never changes, so the pod needs a new one. Nomad's event for the purge requeues the pod.
+// withdrawIfRoom purges an unplaced job that avoids the wrong clients, or whose pod was resized. A job never
+// changes, so the pod needs a new one. Nomad's event for the purge requeues the pod.
 func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
 	if p.alloc != nil || p.entry.Unplaced == "" {
 		return nil
 	}
 	c.waitForClients(p.pod.UID)
-	if !c.Fleet.RoomAgain(p.pod, p.entry.Failure, &p.profile) && !p.resizedUnplaced() {
+	_, outdated := sharing{c}.compare(p.pod, p.entry)
+	if !outdated && !c.Fleet.RoomAgain(p.pod, p.entry.Failure, &p.profile) && !p.resizedUnplaced() {
 		return nil
 	}
 	return c.withdraw(ctx, p)

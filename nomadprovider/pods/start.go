@@ -38,6 +38,10 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if c.portsTaken(p.pod) {
 		return c.rejectPorts(ctx, p)
 	}
+	if name := string(c.beyondCapacity(p)); name != "" {
+		return 0, c.fail(ctx, p, "OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+name+
+			": lower the requests, or remove spec.nodeName")
+	}
 	if err := c.objects.Admit(c.runCtx, p.pod); err != nil {
 		c.once.FailedMount(p.pod, err.Error())
 		return filesRetry, c.reportWaiting(ctx, p, reasonCreating, err.Error())
@@ -61,11 +65,10 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if msg := c.Fleet.Admit(p.pod, &p.profile); msg != "" {
 		return c.awaitRoom(ctx, p, msg)
 	}
-	if msg := c.Fleet.Steer(p.pod, result.Job, &p.profile); msg != "" && p.failsIfRefused() {
-		return c.refuse(ctx, p, msg)
-	} else if msg != "" {
+	if msg := c.Fleet.Steer(p.pod, result.Job, &p.profile); msg != "" {
 		return c.awaitRoom(ctx, p, msg)
 	}
+	sharing{c}.avoid(p, result.Job)
 	c.reach(p.pod.UID, podTranslated)
 	id := *result.Job.ID
 	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.pod, result.Items, projection.Fresh)

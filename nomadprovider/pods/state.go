@@ -69,7 +69,7 @@ type steps struct {
 	registrations perPod[time.Time]                 // start.go: when this process began to register the job
 	starting      perPod[struct{}]                  // start.go: the pods whose first status is delayed
 	invalidJobs   perPod[bool]                      // reject.go
-	refusals      perPod[time.Time]                 // refused.go: when the client first refused the pod
+	avoided       perPod[*[]string]                 // room.go: the clients that the job avoids
 	withdrawals   perPod[uint64]                    // seats.go: the CreateIndex of a job that never ran
 	machineTypes  perPod[machineType]               // machinetype.go
 	evaluations   perPod[evaluation]                // unplaced.go, start.go
@@ -107,7 +107,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.claims.Forget(uid)
 	for _, step := range []interface{ forget(types.UID) }{
 		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
-		&c.starting, &c.refusals, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
+		&c.starting, &c.avoided, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
 		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
 		&c.invalidJobs, &c.lostJobs, &c.unrecorded, &c.silences, &c.machineTypes, c.probes,
 	} {

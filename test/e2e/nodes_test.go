@@ -53,9 +53,10 @@ func TestNodePerClient(t *testing.T) {
 		run  func(*testing.T, string)
 	}{
 		{"priority in Nomad", f.testNomadPriority},
-		{"images in the pool", f.testPrePullInPool},
+		{"images in the pool", f.testPrePullInPool}, {"room in the pool", f.testRoomInPool},
 		{"turning it on", f.testTurnOn}, {"permissions", f.testPermissions}, {"scheduling", f.testScheduling},
-		{"other jobs", f.testOtherJobs}, {"drains", f.testDrains}, {"example", f.testExample},
+		{"other jobs", f.testOtherJobs}, {"room on Nodes", f.testRoomOnNodes},
+		{"drains", f.testDrains}, {"example", f.testExample},
 		{"move a claim", f.testMoveClaim}, {"images on Nodes", f.testPrePullOnNodes},
 		{"harmful changes", f.testHarmfulChanges}, {"limits and pressure", f.testLimitsAndPressure},
 		{"unequal clients", f.testUnequalClients},

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,42 +72,6 @@ func (f clientNodes) testScheduling(t *testing.T, ns string) {
 	if clientOf(p) != "client-3" {
 		t.Errorf("the second pod of the claim is on %s", clientOf(p))
 	}
-}
-
-func (f clientNodes) testOtherJobs(t *testing.T, ns string) {
-	node := f.nodes(t, 3)["client-1"]
-	const leftMB = 600
-	free := int(node.Status.Allocatable.Memory().Value() >> 20)
-	_, err := f.nomad.Namespaces().Register(&api.Namespace{Name: "others"}, nil)
-	must(t, err)
-	job := api.NewServiceJob("big", "big", "", 50).AddDatacenter("*").
-		Constrain(api.NewConstraint("${node.unique.name}", "=", "client-1")).
-		AddTaskGroup(api.NewTaskGroup("g", 1).AddTask(api.NewTask("t", "mock_driver").SetConfig("run_for", "1h").
-			Require(&api.Resources{CPU: new(10), MemoryMB: new(free - leftMB)})))
-	job.Namespace, job.Region = new("others"), nil
-	_, _, err = f.nomad.Jobs().Register(job, nil)
-	must(t, err)
-	f.awaitNode(t, node.Name, "offers only the rest of its memory", func(n *corev1.Node) bool {
-		return n.Status.Allocatable.Memory().Value() == leftMB<<20 &&
-			n.Status.Capacity.Memory().Equal(*node.Status.Capacity.Memory())
-	})
-
-	// kube-scheduler does not know that Nomad reserves memory for a container without a request.
-	f.deploy(t, ns, "web", 1, mock, nearNode(node), func(p *corev1.Pod) {
-		for i := range leftMB / config.DefaultMemoryMB {
-			p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: fmt.Sprint("c", i), Image: image})
-		}
-	})
-	if got := f.awaitReady(t, ns, "web", 1); got["client-1"] != 0 {
-		t.Errorf("the pod is on %v", got)
-	}
-	failed := slices.DeleteFunc(f.pods(t, ns, "web"), func(p corev1.Pod) bool { return ready(&p) })
-	if len(failed) != 1 || failed[0].Status.Phase != corev1.PodFailed || failed[0].Status.Reason != "OutOfmemory" ||
-		failed[0].Spec.NodeName != node.Name {
-		t.Errorf("want one pod that has failed on %s, got %s", node.Name, toJSON(t, failed))
-	}
-	_, _, err = f.nomad.Jobs().Deregister("big", true, &api.WriteOptions{Namespace: "others"})
-	must(t, err)
 }
 
 func (f clientNodes) testDrains(t *testing.T, ns string) {

@@ -103,14 +103,17 @@ func (s *site) accept(t *testing.T, consul bool) {
 
 // startStock starts a cluster with 2 CPUs, and a Nomad with two separate clients. All machines have kube-proxy's image.
 func (s *site) startStock(t *testing.T, consul bool) {
+	s.startStockWith(t, devcluster.Options{Clients: 2, NoConsul: !consul})
+}
+
+func (s *site) startStockWith(t *testing.T, o devcluster.Options) {
 	s.slot = testbed.Reserve(t)
-	s.start(t, emulation.Profile{}, devcluster.Options{
-		Clients: 2, NoConsul: !consul, Burst: true, ExtraNomadHCL: `addresses { http = "0.0.0.0" }`,
-	})
+	o.Burst, o.ExtraNomadHCL = true, `addresses { http = "0.0.0.0" }`
+	s.start(t, emulation.Profile{}, o)
 	t.Setenv("NOMAD_ADDR", fmt.Sprintf("http://%s:%d", s.slot.Host, s.Ports.NomadHTTP))
 	s.sh(t, "kubectl config set-cluster dev --server="+s.OnPremAPIServer())
 	for _, m := range s.Machines() {
-		if consul { // Nomad reads the file when the page restarts it
+		if !o.NoConsul { // Nomad reads the file when the page restarts it
 			s.shOn(t, m, fmt.Sprintf("cat >/etc/nomad.d/consul.hcl <<END\n"+
 				"consul {\n  address = %q\n  token = %q\n  auto_advertise = false\n}\nEND",
 				s.ConsulAddress(), os.Getenv("CONSUL_HTTP_TOKEN")))

@@ -107,7 +107,7 @@ e2e-scale:
 
 # All components are written in Go, and these parts measure no memory. So trade memory for CPU time.
 e2e-pods e2e-heavy e2e-long e2e-fleet e2e-clusters e2e-storage e2e-upgrade: export GOGC := 250
-test-apps-short test-dev dev-install install-short install-steps: export GOGC := 250
+test-apps-short test-dev dev-install install-short install-steps install-sharing: export GOGC := 250
 
 # The runtime stays as it is, because it also runs inside containers. The next make build replaces the programs.
 ROUNDS ?= 2
@@ -204,6 +204,12 @@ test-two-nomads test-consul test-recovery install-demo install-steps: $(INSTALL_
 test-clusters: $(INSTALL_BINS)
 test-clusters: bin/konnectivity-server ## Follow docs/install/install.md on an emulation of each platform (not in CI) [ONLY=gke]
 	$(call lanes,install,$@) -timeout 60m $(if $(ONLY),-run TestPlatforms/$(ONLY))
+
+.PHONY: install-sharing test-sharing
+test-sharing: ## Replace a database 20 times on clients that Nomad jobs keep full (as root, not in CI)
+test-sharing: TEST_FLAGS += -rolls=20
+install-sharing test-sharing: $(INSTALL_BINS) bin/runsc
+	$(call lanes,install,install-sharing)
 
 FROM ?= $(RELEASED)
 # The directory with the Kubernetes of the installation.

@@ -9,7 +9,7 @@ vm      /vm|_vm|vm(moves|$)|virtualmachine|guest|qemu|vnc|runtimesagree
 storage storage|volume|claim|csi|/mount
 network netbridge|network|/polic|nft|dns|xtables|kubeproxy|kubemirror|reconnect
 burst   burst|autoscale
-nodes   fleet|chaos|/node|clients|pressure|resilience|silent|bench/scale
+nodes   fleet|chaos|/node|clients|pressure|resilience|silent|bench/scale|room|sharing
 install install|deploy|doctor|upgrade|compat|thorough
 dev     /dev|/programs|/prove|test/install/.*demo
 '

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -99,7 +100,8 @@ func (c *Cluster) ownJobs(client *api.Client) ([]*api.JobListStub, error) {
 		hasPrefix := func(prefix string) bool { return strings.HasPrefix(j.ID, prefix) }
 		isAgent := c.changes.AgentJob && j.ID == agentapi.Job && j.Namespace == agentapi.Namespace
 		return !isAgent && !slices.ContainsFunc(translate.JobIDPrefixes(c.opts.ClusterID), hasPrefix) &&
-			!hasPrefix(accelerator.JobIDPrefix(c.opts.ClusterID)) && !hasPrefix(autoscale.KeeperPrefix(c.opts.ClusterID))
+			!hasPrefix(accelerator.JobIDPrefix(c.opts.ClusterID)) && !hasPrefix(autoscale.KeeperPrefix(c.opts.ClusterID)) &&
+			!hasPrefix(nomadclients.HoldPrefix(c.opts.ClusterID))
 	}), nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -26,8 +27,6 @@ func (s size) plus(o size) size {
 func (s size) above(o size) size {
 	return size{max(s.memoryMB-o.memoryMB, 0), max(s.mhz-o.mhz, 0), max(s.diskMB-o.diskMB, 0)}
 }
-
-func (s size) atLeast(o size) size { return s.plus(o.above(s)) }
 
 // String omits the resources that are 0.
 func (s size) String() string {
@@ -57,36 +56,15 @@ func (c clientRoom) takesJobs() bool {
 	return c.hasRuntime && c.Status == api.NodeStatusReady && c.SchedulingEligibility == api.NodeSchedulingEligible
 }
 
-// allocation is an item of Nomad's list. The type in package api lacks the lifecycles.
+// allocation is an item of Nomad's list.
 type allocation struct {
 	NodeID, Namespace, JobID, DesiredStatus string
-	AllocatedResources                      struct {
-		api.AllocatedResources
-		TaskLifecycles map[string]*api.TaskLifecycle
-	}
+	AllocatedResources                      jobsize.Allocated
 }
 
-// size is the largest phase of the tasks, plus the sidecars that start before all phases. Nomad 1.6 does not
-// count poststart tasks. For later versions, counting them is the safe side.
 func (a allocation) size(version string) size {
-	r := a.AllocatedResources
-	var sidecars, before, main, after size
-	for name, task := range r.Tasks {
-		phase := &main
-		switch l := r.TaskLifecycles[name]; {
-		case l == nil:
-		case l.Hook == api.TaskLifecycleHookPrestart && l.Sidecar:
-			phase = &sidecars
-		case l.Hook == api.TaskLifecycleHookPrestart:
-			phase = &before
-		case l.Hook == api.TaskLifecycleHookPoststop:
-			phase = &after
-		case strings.HasPrefix(version, "1.6."):
-			continue
-		}
-		*phase = phase.plus(size{memoryMB: task.Memory.MemoryMB, mhz: task.Cpu.CpuShares})
-	}
-	return main.atLeast(before).atLeast(after).plus(sidecars).plus(size{diskMB: r.Shared.DiskMB})
+	s := a.AllocatedResources.Size(version)
+	return size{s.MemoryMB, s.MHz, s.DiskMB}
 }
 
 // readRooms returns the clients that are not down.

@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/allocgc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/autoscale"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/configguard"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
@@ -206,7 +207,7 @@ func (c *Clusters) planOwnJobRemoval(ctx context.Context, p *Plan, cluster strin
 				"to delete all pods without a drain, add --force", j.Name)
 		case ours(j.ID):
 			p.add("delete the Nomad job of pod "+j.Name, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
-		case strings.HasPrefix(j.ID, accelerator.JobIDPrefix(cluster)),
+		case strings.HasPrefix(j.ID, accelerator.JobIDPrefix(cluster)), strings.HasPrefix(j.ID, nomadclients.HoldPrefix(cluster)),
 			strings.HasPrefix(j.ID, autoscale.KeeperPrefix(cluster)):
 			p.add("delete Nomad job "+j.ID, "", func() error { return c.purge(ctx, j.Namespace, j.ID) })
 		case j.ID == agentapi.Job && j.Namespace == agentapi.Namespace:

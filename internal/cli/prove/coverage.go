@@ -58,6 +58,9 @@ var coverage = map[string]cover{
 	"RestoreFailed":      by("lost process"),
 	"Lost":               by("lost client"),
 
+	"ShortOfCPU":        {Reason: "needs a client that is exactly full; the tests of package room have one"},
+	"ShortOfMemory":     {Reason: "needs a client that is exactly full; the tests of package room have one"},
+	"ShortOfDisk":       {Reason: "needs a client that is exactly full; the tests of package room have one"},
 	"CSIVolumeAt":       {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
 	"HiddenAllocation":  {Reason: "needs a second token and namespace; TestClientToken has them"},
 	"NoCSIMount":        {Reason: "needs a CSI plugin in Nomad that fails"},

@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -94,7 +95,8 @@ func waits(pod *corev1.Pod, n *config.VirtualNode, now time.Time) (yes, bursting
 	case pod.DeletionTimestamp != nil, owner != nil && owner.Kind == "DaemonSet":
 		return false, false
 	case pod.Spec.NodeName != "":
-		return pod.Spec.NodeName == n.Name && pod.Status.Phase == corev1.PodPending, false
+		moves := n.HasNode(pod.Spec.NodeName) && room.Movable(pod) // when another client has room
+		return (pod.Spec.NodeName == n.Name || moves) && pod.Status.Phase == corev1.PodPending, false
 	case len(pod.Spec.SchedulingGates) > 0, cmp.Or(chosen, n.Name) != n.Name,
 		!n.HasNode(cmp.Or(pod.Status.NominatedNodeName, n.Name)):
 		return false, false

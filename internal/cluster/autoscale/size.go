@@ -9,11 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	resourcehelper "k8s.io/component-helpers/resource"
-	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
 )
 
 // size is what a pod needs, or what a client has left. Its map is never changed.
@@ -67,25 +67,8 @@ func podSize(pod *corev1.Pod, job *api.Job) size {
 	if s.pods = 1; job == nil {
 		return s
 	}
-	group := job.TaskGroups[0]
-	var first, main, always size // Nomad lets the tasks that run first share a reservation with the main ones
-	for _, t := range group.Tasks {
-		sum := &main
-		if l := t.Lifecycle; l != nil && l.Sidecar {
-			sum = &always
-		} else if l != nil && l.Hook == api.TaskLifecycleHookPrestart {
-			sum = &first
-		}
-		if r := t.Resources; r != nil {
-			sum.milliCPU += int64(ptr.Deref(r.CPU, 0))
-			sum.memoryMB += int64(ptr.Deref(r.MemoryMB, 0))
-		}
-	}
-	s.milliCPU = max(s.milliCPU, max(first.milliCPU, main.milliCPU)+always.milliCPU)
-	s.memoryMB = max(s.memoryMB, max(first.memoryMB, main.memoryMB)+always.memoryMB)
-	if disk := group.EphemeralDisk; disk != nil {
-		s.diskMB = max(s.diskMB, int64(ptr.Deref(disk.SizeMB, 0)))
-	}
+	nomad := jobsize.OfGroup(job.TaskGroups[0])
+	s.milliCPU, s.memoryMB, s.diskMB = max(s.milliCPU, nomad.MHz), max(s.memoryMB, nomad.MemoryMB), max(s.diskMB, nomad.DiskMB)
 	return s
 }
 

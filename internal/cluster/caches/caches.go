@@ -99,11 +99,19 @@ func (c *Caches) trim(x any) (any, error) {
 	if object, err := meta.Accessor(x); err == nil {
 		object.SetManagedFields(nil)
 	}
+	if node, ok := x.(*corev1.Node); ok {
+		node.Status.Images = nil
+	}
 	pod, ok := x.(*corev1.Pod)
 	switch {
 	case !ok:
 	case !c.allPods():
-		pod.Annotations, pod.Spec.InitContainers, pod.Spec.Containers = nil, nil, nil
+		pod.Annotations = nil
+		for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+			for i, k := range list {
+				list[i] = corev1.Container{Name: k.Name, Resources: k.Resources, RestartPolicy: k.RestartPolicy}
+			}
+		}
 	case pod.Spec.NodeName != "" && !c.isVirtual(pod.Spec.NodeName) && !c.ofBursting(pod):
 		pod.Labels, pod.Annotations, pod.Spec = nil, nil, corev1.PodSpec{NodeName: pod.Spec.NodeName}
 		status := corev1.PodStatus{Phase: pod.Status.Phase}

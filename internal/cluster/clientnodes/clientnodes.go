@@ -19,7 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 )
 
@@ -36,11 +36,11 @@ type Pods interface {
 // Options configures a Set. All fields are required.
 type Options struct {
 	// Node has the options of the pool's Node, and Pool is that Node.
-	Node      node.Options
-	Pool      *node.Node
-	AsNode    connect.NodeClients
-	Fleet     *fleet.Fleet
-	OtherJobs *nomadclients.OtherJobs
+	Node   node.Options
+	Pool   *node.Node
+	AsNode connect.NodeClients
+	Fleet  *fleet.Fleet
+	Offers *room.Offers
 }
 
 // Set has the Nodes of one virtual node. It is safe for concurrent use.
@@ -134,7 +134,7 @@ func (s *Set) runPool(ctx context.Context) {
 func (s *Set) add(name, client string) *node.Node {
 	o := s.Node
 	o.Client = &node.Client{
-		ID: client, Node: name, Duplicate: s.has(client), Pool: s.Pool, Fleet: s.Fleet, OtherJobs: s.OtherJobs,
+		ID: client, Node: name, Duplicate: s.has(client), Pool: s.Pool, Fleet: s.Fleet, Offers: s.Offers,
 	}
 	o.AsNode, o.MayHavePods = s.AsNode[name], func() bool { return s.pods.MayHavePods(name) }
 	n := node.New(o)

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -137,7 +138,7 @@ func goArch(arch string) string {
 func devices(groups []*api.NodeDeviceResource) map[string]int64 {
 	var out map[string]int64
 	for _, g := range groups {
-		name := deviceResource(g.Vendor, g.Type)
+		name := jobsize.Device(g.Vendor, g.Type)
 		if len(validation.IsQualifiedName(name)) > 0 {
 			continue
 		}
@@ -152,13 +153,4 @@ func devices(groups []*api.NodeDeviceResource) map[string]int64 {
 		}
 	}
 	return out
-}
-
-// deviceResource returns the Kubernetes resource name of a Nomad device, such as nvidia.com/gpu for nvidia/gpu. It
-// appends ".com" to the vendor unless the vendor contains a dot.
-func deviceResource(vendor, kind string) string {
-	if !strings.Contains(vendor, ".") {
-		vendor += ".com"
-	}
-	return vendor + "/" + kind
 }

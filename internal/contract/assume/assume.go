@@ -128,6 +128,9 @@ var (
 	Migrated = Phrases{"migrated"}
 )
 
+// The keys of DimensionExhausted. A dry run counts a client only for the first of them that applies.
+const ShortOfCPU, ShortOfMemory, ShortOfDisk = "cpu", "memory", "disk"
+
 // CNILeases is the default dataDir of the plugin host-local. Each network has a directory there, with the file "lock"
 // and a file for each address. That file has the ID of the allocation, CRLF, and the name of the device.
 const CNILeases = CNICache + "/networks"
