@@ -52,7 +52,7 @@ job "kube-proxy" {
     }
 
     # kube-proxy exits when its Node changes its address or is deleted. So it reaches the API server through this
-    # proxy, which shows it a Node that never changes.
+    # proxy, which shows it a Node that never changes. It also resolves the mapped ports of imported services.
     task "fixed-node" {
       driver = "raw_exec"
 

@@ -3,6 +3,8 @@
 // kube-proxy needs the name of the virtual node for internalTrafficPolicy: Local. But it exits when the address of its
 // Node changes, or the Node is deleted (pkg/proxy/node.go). So the proxy shows it a Node that never changes, and
 // forwards all other requests. The proxy has no credentials: each request has the token of kube-proxy.
+//
+// It also shows kube-proxy where the imported instances on its own client really listen; see shortcuts.
 package fixednode
 
 import (
@@ -25,6 +27,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/cert"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 )
 
 // address is the address of the Node. kube-proxy opens NodePorts only there, and no machine has it (RFC 5737).
@@ -52,9 +56,11 @@ func Handler(api *rest.Config, node string) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /api/v1/nodes", p.serveNode)
 	mux.HandleFunc("GET /api/v1/nodes/{name}", p.serveNode)
-	mux.Handle("/", &httputil.ReverseProxy{
+	forward := httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(server) }, Transport: transport, FlushInterval: -1,
-	})
+	}
+	mux.Handle("GET /apis/discovery.k8s.io/v1/endpointslices", newShortcuts(assume.CNICache).around(forward))
+	mux.Handle("/", &forward)
 	return mux, nil
 }
 
