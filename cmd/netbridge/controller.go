@@ -18,7 +18,7 @@ func newControllerCommand() *cobra.Command {
 		Use:   "controller",
 		Short: "Release the addresses of deleted nodes, and sync Services with Consul",
 		Long: `Release the addresses of deleted nodes, export Services to Consul, and import
-services from Consul.
+services from Consul and Nomad.
 
 For high availability, run several controllers. One of them is the leader. The network
 also works without a controller.`,

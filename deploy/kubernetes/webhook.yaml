@@ -209,7 +209,8 @@ spec:
         "vm-image-path", "vm-initrd", "vm-kernel", "vm-network", "vm-network-card", "vm-network-config", "vm-on-stop",
         "vm-pci-devices", "vm-ready", "vm-root-volume", "vm-screen", "vm-ssh-keys", "vm-tpm", "vm-user-data",
         "vm-user-data-from"],
-        "Service": ["consul-export", "consul-import", "consul-port", "consul-service", "consul-tag"]}
+        "Service": ["consul-export", "consul-import", "consul-port", "consul-service", "consul-tag",
+        "nomad-import", "nomad-port", "nomad-tag"]}
     - name: ourLabels
       expression: >-
         {"Namespace": ["network-policies=ignore", "run=always", "run=never", "run=sandbox"],

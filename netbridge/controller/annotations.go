@@ -73,10 +73,15 @@ func isExported(svc *corev1.Service, ns *corev1.Namespace) (bool, error) {
 	return true, nil
 }
 
-// consulPort chooses which of the Service's ports to export or import. It returns nil if the Service has no ports.
+// consulPort is [selectPort] for Consul.
 func consulPort(svc *corev1.Service) (*corev1.ServicePort, error) {
+	return selectPort(svc, AnnotationPort, "Consul")
+}
+
+// selectPort chooses which of the Service's ports to export or import. It returns nil if the Service has no ports.
+func selectPort(svc *corev1.Service, annotation, registry string) (*corev1.ServicePort, error) {
 	ports := svc.Spec.Ports
-	value, ok := svc.Annotations[AnnotationPort]
+	value, ok := svc.Annotations[annotation]
 	if !ok {
 		switch len(ports) {
 		case 0:
@@ -84,15 +89,15 @@ func consulPort(svc *corev1.Service) (*corev1.ServicePort, error) {
 		case 1:
 			return &ports[0], nil
 		}
-		return nil, fmt.Errorf("%s: the Service has several ports, but a service in Consul has one: "+
-			"set this annotation to one of %s", annotationPath(AnnotationPort), portNames(ports))
+		return nil, fmt.Errorf("%s: the Service has several ports, but a service in %s has one: "+
+			"set this annotation to one of %s", annotationPath(annotation), registry, portNames(ports))
 	}
 	i := slices.IndexFunc(ports, func(p corev1.ServicePort) bool {
 		return p.Name == value && value != "" || strconv.Itoa(int(p.Port)) == value
 	})
 	if i < 0 {
-		return nil, fmt.Errorf("%s: the Service has no port %q: set this annotation to one of %s",
-			annotationPath(AnnotationPort), value, portNames(ports))
+		return nil, fmt.Errorf("%s: the Service has no port %.80q: set this annotation to one of %s",
+			annotationPath(annotation), value, portNames(ports))
 	}
 	return &ports[i], nil
 }

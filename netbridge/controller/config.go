@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadimport"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
 
@@ -25,6 +26,8 @@ type Config struct {
 	Collect        Collect               `json:"collect,omitempty"`
 	Export         Export                `json:"export,omitempty"`
 	Import         Import                `json:"import,omitempty"`
+	// NomadImports lists for each Kubernetes namespace the Nomad namespaces whose services it may import.
+	NomadImports map[string][]string `json:"nomadImports,omitempty"`
 	// Hold is how long the controller delays the cleanup of vanished nodes and services. The delay applies only if
 	// Consul or the API server may have lost data, for example if most nodes vanish at once.
 	Hold metav1.Duration `json:"hold,omitempty"`
@@ -54,7 +57,7 @@ type Export struct {
 	Names map[string][]string `json:"names,omitempty"`
 }
 
-// Import configures the import of services from Consul.
+// Import configures the import of services from Consul and Nomad.
 type Import struct {
 	Disabled bool `json:"disabled,omitempty"`
 }
@@ -78,13 +81,16 @@ func (c *Config) Complete() {
 
 // Validate checks the configuration. Each error starts with the key of the wrong setting.
 func (c *Config) Validate() error {
-	errs := []error{c.Kubernetes.CheckStore(c.Consul)}
+	errs := []error{c.Kubernetes.CheckStore(c.Consul), nomadimport.Grants(c.NomadImports).Validate()}
 	invalid := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if strings.ContainsAny(c.Fabric, "/ ") {
 		invalid("fabric: %q must not contain slashes or spaces", c.Fabric)
 	}
 	if c.Kubernetes.HasRecords() && (c.Export.Node != "" || len(c.Export.Names) > 0) {
 		invalid("export: it needs Consul, and kubernetes.recordsNamespace is set: remove one of them")
+	}
+	if len(c.NomadImports) > 0 && (c.Import.Disabled || c.Nomad.Disabled) {
+		invalid("nomadImports: it has no effect with import.disabled or nomad.disabled: remove one of them")
 	}
 	// The leader election derives its timeouts from the lease duration. A lease under 4 seconds would make them too
 	// short.

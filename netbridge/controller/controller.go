@@ -3,23 +3,28 @@ package controller
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	consulapi "github.com/hashicorp/consul/api"
 	"github.com/hashicorp/go-hclog"
 	nomadapi "github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
+	discoveryinformers "k8s.io/client-go/informers/discovery/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	discoverylisters "k8s.io/client-go/listers/discovery/v1"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/election"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/internal/nomadwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/removal"
 )
@@ -29,7 +34,8 @@ type Controller struct {
 	Config *Config
 	// Consul is nil if the records are in Kubernetes.
 	Consul *consulapi.Client
-	// Nomad may be nil. In that case, the controller never deletes the records of Nomad clients.
+	// Nomad may be nil. In that case, the controller never deletes the records of Nomad clients, and imports
+	// nothing from Nomad.
 	Nomad   *nomadapi.Client
 	Kube    kubernetes.Interface
 	Version string
@@ -134,10 +140,6 @@ func (c *Controller) tasks(factory informers.SharedInformerFactory,
 		}
 		tasks = append(tasks, collector.run)
 	}
-	if c.Config.Kubernetes.HasRecords() {
-		report, err := c.reportAnnotations(factory, recorder)
-		return append(tasks, report), err
-	}
 	newServiceSync := func(task, eventReason string) (serviceSync, error) {
 		services, namespaces := factory.Core().V1().Services(), factory.Core().V1().Namespaces()
 		endpointSlices := factory.Discovery().V1().EndpointSlices()
@@ -150,7 +152,15 @@ func (c *Controller) tasks(factory informers.SharedInformerFactory,
 		return s, s.trigger.watch(services.Informer(), namespaces.Informer(), endpointSlices.Informer())
 	}
 	exported := func() (map[string]bool, bool) { return nil, true }
-	if !c.Config.Export.Disabled {
+	if c.Config.Kubernetes.HasRecords() {
+		refuse, err := c.refuseExports(factory, recorder)
+		if err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, refuse)
+		// Only the exporter needs the other EndpointSlices. The factory keeps the first informer of a type.
+		factory.InformerFor(&discoveryv1.EndpointSlice{}, importedSlicesInformer)
+	} else if !c.Config.Export.Disabled {
 		s, err := newServiceSync(taskExport, "ConsulExport")
 		if err != nil {
 			return nil, err
@@ -167,9 +177,18 @@ func (c *Controller) tasks(factory informers.SharedInformerFactory,
 		}
 		i := &importer{
 			serviceSync: s, kube: c.Kube, exported: exported, checkIntact: reg.CheckIntact,
-			guard: removal.Guard[string]{Hold: hold},
+			guard:  removal.Guard[string]{Hold: hold},
+			grants: c.Config.NomadImports, nomadProblems: &problemRecorder{recorder: recorder, reason: "NomadImport"},
+		}
+		if c.Nomad != nil {
+			i.nomad = nomadwatch.New(c.Nomad, nomadInterval, s.log, s.trigger.fire)
 		}
 		tasks = append(tasks, i.run)
 	}
 	return tasks, nil
+}
+
+func importedSlicesInformer(kube kubernetes.Interface, resync time.Duration) cache.SharedIndexInformer {
+	return discoveryinformers.NewFilteredEndpointSliceInformer(kube, metav1.NamespaceAll, resync, cache.Indexers{},
+		func(o *metav1.ListOptions) { o.LabelSelector = importedSlices.String() })
 }

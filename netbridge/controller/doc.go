@@ -1,7 +1,7 @@
 // Package controller is the process that does the work for the whole pod network. It has three tasks:
 //   - The collector releases the addresses of removed nodes.
 //   - The exporter registers Kubernetes Services in Consul.
-//   - The importer makes Consul services available in Kubernetes.
+//   - The importer makes services of Consul and of Nomad's own registry available in Kubernetes.
 //
 // The controller can have several replicas, and one of them is the leader. The agents keep working while the controller
 // is down.

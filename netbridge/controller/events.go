@@ -26,10 +26,14 @@ type problem struct {
 // problems collects the errors that one reconcile of exports or imports finds in Services and Namespaces.
 type problems struct {
 	recorder *problemRecorder
-	current  map[problem]bool
+	// current is false for a problem whose Event must wait for another pass.
+	current map[problem]bool
+	events  allowance
 }
 
-func (r *problemRecorder) begin() *problems { return &problems{r, map[problem]bool{}} }
+func (r *problemRecorder) begin() *problems {
+	return &problems{recorder: r, current: map[problem]bool{}}
+}
 
 // add records an Event for err, unless the previous reconcile found the same error. It ignores a nil err.
 func (p *problems) add(obj interface {
@@ -40,8 +44,9 @@ func (p *problems) add(obj interface {
 		return
 	}
 	key := problem{obj.GetUID(), err.Error()}
-	p.current[key] = true
-	if !p.recorder.last[key] {
+	p.current[key] = p.recorder.last[key]
+	if !p.current[key] && p.events.take(obj.GetNamespace()) {
+		p.current[key] = true
 		p.recorder.recorder.Event(obj, corev1.EventTypeWarning, p.recorder.reason, key.message)
 	}
 }

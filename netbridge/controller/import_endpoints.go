@@ -1,15 +1,14 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"math"
 	"net/netip"
 	"slices"
-	"strings"
 
-	"github.com/hashicorp/consul/api"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -17,51 +16,33 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// maxEndpointsPerSlice limits the size of an EndpointSlice. kube-controller-manager has the same default
-// (--max-endpoints-per-slice).
-const maxEndpointsPerSlice = 100
+// changesPerPass is how many EndpointSlices of one namespace a pass writes, and how many it deletes. The rest waits for
+// the next pass, so that other namespaces get their turn.
+const changesPerPass = 50
 
-// syncEndpoints writes the EndpointSlices of a Service that imports a Consul service. It does nothing until Consul has
-// answered. If the service has vanished from Consul, checkMissing decides later whether to delete the EndpointSlices.
+// syncEndpoints gives a Service the EndpointSlices of its source.
 func (i *importer) syncEndpoints(ctx context.Context, p *importPass, s serviceImport) {
-	n := 0
-	for _, slice := range s.slices {
-		n += len(slice.Endpoints)
-	}
-	p.endpoints += n
-	if n > 0 {
-		p.used[s.query.String()] = true
-	}
-	entries, ok := i.watches.entries(s.query)
-	if !ok {
+	p.endpoints += s.endpoints()
+	wanted, known := s.source.wanted(p, s)
+	if !known {
 		return
 	}
-	if entries = withoutExported(i.fabric, entries); len(entries) == 0 {
-		if n > 0 {
-			p.missing[s.query.String()] = true
-		}
-		return
-	}
-	byPort, err := healthyAddresses(entries)
-	p.problems.add(s.svc, err)
-	wanted, err := endpointSlices(s.svc, byPort)
-	if err != nil {
-		p.problems.add(s.svc, err)
-		return
-	}
-	for _, existing := range s.slices {
-		slice := wanted[existing.Name]
-		delete(wanted, existing.Name)
-		switch {
-		case slice == nil:
-			p.failed(i.deleteSlice(ctx, existing))
-		case !upToDate(existing, slice):
+	// Add first, so that a Service whose instances are replaced always has some.
+	for name, slice := range wanted {
+		if existing := s.slices[name]; existing != nil {
+			if upToDate(existing, slice) {
+				continue
+			}
 			slice.ResourceVersion = existing.ResourceVersion
+		}
+		if p.writes.take(slice.Namespace) {
 			p.failed(i.writeSlice(ctx, slice))
 		}
 	}
-	for _, slice := range wanted {
-		p.failed(i.writeSlice(ctx, slice))
+	for name, existing := range s.slices {
+		if wanted[name] == nil && p.deletions.take(existing.Namespace) {
+			p.failed(i.deleteSlice(ctx, existing))
+		}
 	}
 }
 
@@ -97,92 +78,47 @@ func (i *importer) deleteSlice(ctx context.Context, s *discoveryv1.EndpointSlice
 	return nil
 }
 
-// withoutExported returns the Consul instances, except those that the controller of this fabric exported.
-func withoutExported(fabric string, entries []*api.ServiceEntry) []*api.ServiceEntry {
-	return slices.DeleteFunc(slices.Clone(entries), func(e *api.ServiceEntry) bool {
-		return isExportedBy(fabric, e.Service.Meta)
-	})
-}
-
-// healthyAddresses returns the addresses of the healthy instances by port, sorted. It skips
-// instances that cannot be endpoints, and names them in the error.
-func healthyAddresses(entries []*api.ServiceEntry) (map[int32][]netip.Addr, error) {
-	byPort := map[int32][]netip.Addr{}
-	var skipped []string
-	for _, e := range entries {
-		if e.Checks.AggregatedStatus() != api.HealthPassing {
-			continue
-		}
-		address := e.Service.Address
-		if address == "" {
-			address = e.Node.Address
-		}
-		// Skip instances that have no port, or no usable address. The API server rejects special addresses such as
-		// loopback (validation.ValidateEndpointIP), and the pod network supports only IPv4.
-		addr, err := netip.ParseAddr(address)
-		if err != nil || !addr.Is4() || !addr.IsGlobalUnicast() || e.Service.Port == 0 {
-			skipped = append(skipped, fmt.Sprintf("%s:%d", address, e.Service.Port))
-			continue
-		}
-		port := int32(e.Service.Port)
-		if !slices.Contains(byPort[port], addr) {
-			byPort[port] = append(byPort[port], addr)
-		}
-	}
-	for _, addrs := range byPort {
-		slices.SortFunc(addrs, netip.Addr.Compare)
-	}
-	if len(skipped) > 0 {
-		slices.Sort(skipped)
-		return byPort, fmt.Errorf("%s: instances without a port or a routable IPv4 address cannot be endpoints: %s",
-			annotationPath(AnnotationImport), strings.Join(slices.Compact(skipped), ", "))
-	}
-	return byPort, nil
-}
-
 var errNoPort = errors.New("spec.ports: an imported Service needs a port, whose traffic goes to the port of each instance")
 
-// endpointSlices returns the EndpointSlices that a Service must have, keyed by their names. All endpoints of an
-// EndpointSlice share the same port number. So instances with different ports go into different EndpointSlices.
-func endpointSlices(svc *corev1.Service, byPort map[int32][]netip.Addr) (map[string]*discoveryv1.EndpointSlice, error) {
-	port, err := consulPort(svc)
-	if err != nil {
-		return nil, err
+// importedPort is [selectPort] for a Service that must have a port.
+func importedPort(svc *corev1.Service, annotation, registry string) (*corev1.ServicePort, error) {
+	port, err := selectPort(svc, annotation, registry)
+	if err == nil && port == nil {
+		err = errNoPort
 	}
-	if port == nil {
-		return nil, errNoPort
+	return port, err
+}
+
+// endpointAddress returns false for an instance that cannot be an endpoint. The API server rejects special addresses
+// such as loopback (validation.ValidateEndpointIP), and the pod network supports only IPv4.
+func endpointAddress(address string, port int) (netip.Addr, bool) {
+	addr, err := netip.ParseAddr(address)
+	return addr, err == nil && addr.Is4() && addr.IsGlobalUnicast() && port > 0 && port <= math.MaxUint16
+}
+
+// newSlice returns an EndpointSlice that leads from a port of the Service to the target port of some addresses.
+func newSlice(svc *corev1.Service, name string, port *corev1.ServicePort, target int32,
+	addrs []netip.Addr) *discoveryv1.EndpointSlice {
+	s := &discoveryv1.EndpointSlice{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: svc.Namespace, Name: name,
+			Labels: map[string]string{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: Manager},
+			// Do not set blockOwnerDeletion: it would require permission to update the Service's finalizers.
+			OwnerReferences: []metav1.OwnerReference{
+				{APIVersion: "v1", Kind: "Service", Name: svc.Name, UID: svc.UID, Controller: new(true)},
+			},
+		},
+		AddressType: discoveryv1.AddressTypeIPv4,
+		Ports: []discoveryv1.EndpointPort{
+			{Name: new(port.Name), Port: new(target), Protocol: new(cmp.Or(port.Protocol, corev1.ProtocolTCP))},
+		},
 	}
-	protocol := port.Protocol
-	if protocol == "" {
-		protocol = corev1.ProtocolTCP
+	for _, a := range addrs {
+		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
+			Addresses: []string{a.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
+		})
 	}
-	all := map[string]*discoveryv1.EndpointSlice{}
-	for _, number := range slices.Sorted(maps.Keys(byPort)) {
-		n := 0
-		for addrs := range slices.Chunk(byPort[number], maxEndpointsPerSlice) {
-			s := &discoveryv1.EndpointSlice{
-				ObjectMeta: metav1.ObjectMeta{
-					Namespace: svc.Namespace, Name: fmt.Sprintf("%s-consul-%d-%d", svc.Name, number, n),
-					Labels: map[string]string{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: Manager},
-					// Do not set blockOwnerDeletion: it would require permission to update the Service's
-					// finalizers.
-					OwnerReferences: []metav1.OwnerReference{
-						{APIVersion: "v1", Kind: "Service", Name: svc.Name, UID: svc.UID, Controller: new(true)},
-					},
-				},
-				AddressType: discoveryv1.AddressTypeIPv4,
-				Ports:       []discoveryv1.EndpointPort{{Name: new(port.Name), Port: new(number), Protocol: new(protocol)}},
-			}
-			for _, a := range addrs {
-				s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
-					Addresses: []string{a.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
-				})
-			}
-			all[s.Name] = s
-			n++
-		}
-	}
-	return all, nil
+	return s
 }
 
 // upToDate reports whether the existing EndpointSlice has the wanted content. It ignores fields

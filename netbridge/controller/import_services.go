@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadimport"
 )
 
 // defaultPort is the port of a generated Kubernetes Service if the Consul service has no port, or several ports.
@@ -48,6 +50,13 @@ func (i *importer) findNamespaceImports(p *importPass) error {
 	for _, ns := range namespaces {
 		if ns.DeletionTimestamp != nil {
 			continue // Kubernetes deletes the Namespace's Services
+		}
+		if _, misplaced := ns.Annotations[nomadimport.AnnotationImport]; misplaced {
+			p.nomadProblems.add(ns, nomadProblem("it has no effect on a namespace: put it on a Service"))
+		}
+		if i.consul == nil {
+			p.problems.add(ns, needsConsul(ns, AnnotationImport))
+			continue
 		}
 		names, all := namespaceImports(ns)
 		for _, name := range names {

@@ -77,3 +77,23 @@ func runLoop(ctx context.Context, t trigger, pass func(context.Context) (next ti
 		}
 	}
 }
+
+// allowance limits how often one pass does something for each namespace. The zero value has no limit.
+type allowance struct {
+	each int
+	used map[string]int
+	// exceeded reports whether work is left for another pass.
+	exceeded bool
+}
+
+func (a *allowance) take(namespace string) bool {
+	if a.each > 0 && a.used[namespace] == a.each {
+		a.exceeded = true
+		return false
+	}
+	if a.used == nil {
+		a.used = map[string]int{}
+	}
+	a.used[namespace]++
+	return true
+}

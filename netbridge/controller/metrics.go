@@ -20,7 +20,7 @@ type metrics struct {
 	leads prometheus.Gauge
 	// exported is the number of instances that the controller has registered in Consul.
 	exported prometheus.Gauge
-	// imported is the number of endpoints that come from Consul.
+	// imported is the number of endpoints that come from Consul or Nomad.
 	imported prometheus.Gauge
 	// created is the number of Services that the controller created because of [AnnotationImport] on a Namespace.
 	created prometheus.Gauge
@@ -51,7 +51,7 @@ func newMetrics() *metrics {
 		registry: prometheus.NewRegistry(),
 		leads:    gauge("leader", "Whether this process is the leader."),
 		exported: gauge("exported_instances", "Instances of the cluster's Services in Consul."),
-		imported: gauge("imported_endpoints", "Endpoints in the cluster that are instances in Consul."),
+		imported: gauge("imported_endpoints", "Endpoints in the cluster that are instances in Consul or Nomad."),
 		created:  gauge("created_services", "Services that the controller created for Namespaces."),
 		released: counters("nodes_released_total", "Removed nodes whose addresses were released.", "kind"),
 		held:     gauges("held", "Nodes or services that are missing, but kept for now."),

@@ -15,6 +15,9 @@ var demoPages = []string{
 	"docs/dev/agent.md", "examples/burst-native/README.md",
 }
 
+// ownJobsPage is about the user's own jobs, which are in Nomad's namespace default.
+const ownJobsPage = "examples/jobs-to-pods/README.md"
+
 var (
 	poolNode = regexp.MustCompile(`(?i)((node_?name|hostname)"?(!?=+|: *)["']?|nodes?/|` +
 		`kubectl .*\b(nodes?|drain|cordon|uncordon) +(-\S+ +)*)nomad([^-\w]|$)`)
@@ -51,7 +54,7 @@ func TestRecipesFitAnInstallation(t *testing.T) {
 	}
 	for _, s := range manual.Snippets(t, "../..") {
 		for i, line := range strings.Split(s.Text, "\n") {
-			if strings.Contains(s.Text, "export NOMAD_NAMESPACE=") {
+			if strings.Contains(s.Text, "export NOMAD_NAMESPACE=") || s.Page == ownJobsPage {
 				line = namespaced.ReplaceAllString(line, "$0 -namespace")
 			}
 			if why := unfit(line, s.Inline); why != "" && !slices.Contains(demoPages, s.Page) {

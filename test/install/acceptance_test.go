@@ -80,11 +80,15 @@ func (s *site) accept(t *testing.T, consul bool) {
 	step("status says why pods wait", s.testWaitingPods)
 	step("a second run changes nothing", s.testSecondRun)
 	step("harmful values", s.testHarmfulValues) // the next step gives the release its values again
+	step("no imports from Nomad by default", s.testNoImports)
 	step("turn bursting on, with interruptions", func(t *testing.T) {
+		s.allowImports(t)
 		s.sh(t, `printf '    %s\n' 'limits: {cpu: 2, memory: 4Gi, pods: 20}' \
 			'burst: {namespaceSelector: {}, after: 1s, home: {settle: 1s}}' >>values.yaml`)
 		s.installWithInterruptions(t, s.commands(t, "Change the configuration")[0])
 	})
+	step("Nomad jobs and Services find each other", s.testNomadServices)
+	step("jobs move to pods", s.testJobsToPods)
 	step("a pod bursts and moves back", s.testBurst)
 	if consul { // only outside CI, because Nomad needs a minute to miss a client
 		unharmed["client-1"]() // the step turns that machine off, which ends its job

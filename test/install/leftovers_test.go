@@ -62,6 +62,8 @@ func (s *site) checkLeftovers(t *testing.T, before []string) {
 	section, _, _ = strings.Cut(section, "\n## ")
 	// The test's own pods on the regular node have new devices and chains, and dpkg has its records.
 	expected := []string{`node: (device veth|chain :CNI-)`, `client: /var/(lib|log)/dpkg`}
+	// Nomad keeps the bridge of the test's own jobs, and what the CNI plugins add for it.
+	expected = append(expected, `client: (device nomad|table ip6 nat|chain :(NOMAD-ADMIN|CNI-FORWARD|CNI-HOSTPORT-\w+))$`)
 	for words, pattern := range leftovers {
 		if strings.Contains(strings.Join(strings.Fields(section), " "), words) {
 			expected = append(expected, pattern)

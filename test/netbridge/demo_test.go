@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
@@ -68,10 +70,13 @@ func TestDemo(t *testing.T) {
 		out := tryKubectl(c, "exec", onNomad.Name, "--", "sh", "/scripts/call", "on-nomad")
 		return strings.HasPrefix(out, "this is "+onNomad.Name)
 	})
+	var imports sync.WaitGroup // this test mostly waits
+	imports.Go(func() { t.Run("Nomad's services", func(t *testing.T) { newImports(t, c, kube, config.Nomad{}).run() }) })
 	t.Run("outside traffic", func(t *testing.T) { testOutsideTraffic(t, c, here, inCluster, onNomad) })
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
 	t.Run("sandbox", func(t *testing.T) { testSandbox(t, c) })
 	t.Run("sandbox and its client", func(t *testing.T) { testEgressOfSandbox(t, c) })
+	imports.Wait()
 	measureEndpoint(t, c, kube)
 	kill := func(names ...string) {
 		t.Helper()

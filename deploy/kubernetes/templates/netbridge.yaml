@@ -25,10 +25,13 @@
       {{- fail (printf "podNetwork.%s needs Consul: remove it, or set podNetwork.consulAddress" $key) }}
     {{- end }}
   {{- end }}
-  {{- /* The agents have no Secret, and the controller imports no services. */}}
+  {{- /* The agents have no Secret, and the controller creates no Services. */}}
   {{- $manifest = $manifest | replace "secretName: netbridge-agent\n" "secretName: netbridge-agent\n            optional: true\n"
-    | replace "[list, watch, create, delete]" "[list, watch]"
-    | replace "[list, watch, create, update, delete]" "[list, watch]" }}
+    | replace "[list, watch, create, delete]" "[list, watch]" }}
+  {{- if not (dig "controller" "nomadImports" "" $network) }}
+    {{- /* It still deletes the endpoints of a withdrawn permission. */}}
+    {{- $manifest = $manifest | replace "[list, watch, create, update, delete]" "[list, watch, delete]" }}
+  {{- end }}
 {{- end }}
 {{- if lookup "apps/v1" "DaemonSet" .Release.Namespace "netbridge-agent" }}
   {{- with lookup "v1" "ConfigMap" .Release.Namespace "netbridge" | dig "data" "agent.yaml" "" }}

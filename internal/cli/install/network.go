@@ -114,7 +114,7 @@ func (c *Clusters) planNetwork(ctx context.Context, p *Plan, v *values, o SetupO
 	if n == nil {
 		return err
 	}
-	if err := n.values.Validate(); err != nil {
+	if err := cmp.Or(n.values.Validate(), checkController(n.values.Controller)); err != nil {
 		return fmt.Errorf("%s: %w", v.path, err)
 	}
 	cfg := v.config

@@ -24,9 +24,14 @@ func TestPolicyHasTheSameNames(t *testing.T) {
 
 func TestNoAnnotationIsForgotten(t *testing.T) {
 	constant := regexp.MustCompile(`\bAnnotation\w+ += (?:Domain \+ "/|"nomad-kubelet.io/|annotation(VM) \+ ")(.+)"`)
-	for kind, dir := range map[string]string{"Pod": "translate", "Service": "netbridge/controller"} {
-		var want []string
-		files, _ := filepath.Glob("../../../" + dir + "/*.go")
+	for kind, dirs := range map[string][]string{
+		"Pod": {"translate"}, "Service": {"netbridge/controller", "internal/contract/nomadimport"},
+	} {
+		var want, files []string
+		for _, dir := range dirs {
+			found, _ := filepath.Glob("../../../" + dir + "/*.go")
+			files = append(files, found...)
+		}
 		for _, file := range files {
 			text, _ := os.ReadFile(file)
 			for _, m := range constant.FindAllStringSubmatch(string(text), -1) {
@@ -36,7 +41,7 @@ func TestNoAnnotationIsForgotten(t *testing.T) {
 			}
 		}
 		if slices.Sort(want); !slices.Equal(annotations[kind], want) {
-			t.Errorf("%s: got %q, but %s has %q", kind, annotations[kind], dir, want)
+			t.Errorf("%s: got %q, but %s has %q", kind, annotations[kind], dirs, want)
 		}
 	}
 }
