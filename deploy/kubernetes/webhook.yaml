@@ -75,6 +75,27 @@ webhooks:
           object.spec.?affinity != oldObject.spec.?affinity ||
           object.spec.?runtimeClassName != oldObject.spec.?runtimeClassName ||
           object.spec.?overhead != oldObject.spec.?overhead
+  # The same for the label that the RuntimeClass of a sandbox or VM adds, in any namespace. It gets only updates of our
+  # own pods that the API server would refuse.
+  - name: update.runtime.nomad-kubelet.io
+    clientConfig:
+      service: {namespace: kube-system, name: nomad-kubelet-webhook, path: /update}
+    admissionReviewVersions: [v1]
+    sideEffects: None
+    failurePolicy: Ignore
+    rules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [pods], scope: "*"}
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, nomad-kubelet-burst]}
+    matchConditions:
+      - {name: not-system, expression: '!request.namespace.startsWith("kube-")'}
+      - name: loses-the-label
+        expression: >-
+          oldObject.spec.?nodeSelector[?"type"].orValue("") == "virtual-kubelet" &&
+          oldObject.spec.?nodeSelector[?"nomad-kubelet.io/site"].orValue("") == "" &&
+          oldObject.spec.nodeSelector.exists(k, k.startsWith("runtime.nomad-kubelet.io/") &&
+          !object.spec.?nodeSelector[?k].hasValue())
 ---
 # A later webhook can still exempt a pod.
 apiVersion: admissionregistration.k8s.io/v1

@@ -61,3 +61,15 @@ func TestLabelAppliedAgain(t *testing.T) {
 		}
 	}
 }
+
+// A manifest with its own node selector lacks the label that its RuntimeClass adds.
+func TestLabelOfRuntimeAppliedAgain(t *testing.T) {
+	t.Parallel()
+	ns, p := namespace(t, kube), pod("p", "true", sandboxed)
+	p.APIVersion, p.Kind, p.Spec.SchedulerName = "v1", "Pod", "none"
+	for range 2 {
+		if out, err := tryKubectl(t, toJSON(t, p), "-n", ns, "apply", "--server-side", "-f-"); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+}

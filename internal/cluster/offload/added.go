@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -51,6 +52,11 @@ func restore(pod, old *corev1.Pod) verdict {
 	d, added, was := &draft{Pod: *pod}, additionsOf(old), &old.Spec
 	spec := &d.Spec
 	spec.NodeSelector = labels.Merge(spec.NodeSelector, nil)
+	for key := range was.NodeSelector {
+		if strings.HasPrefix(key, nodelabels.RuntimePrefix) { // from the RuntimeClass
+			added.Selector = append(added.Selector, key)
+		}
+	}
 	for _, key := range added.Selector {
 		value, had := was.NodeSelector[key]
 		if _, has := spec.NodeSelector[key]; had && !has {
@@ -85,8 +91,9 @@ func restore(pod, old *corev1.Pod) verdict {
 	if added.Overhead && len(spec.Overhead) == 0 {
 		spec.Overhead = was.Overhead
 	}
-	if len(d.changes(pod)) > 0 && pod.Annotations[annotationAdded] == "" { // kubectl replace also removes it
-		d.annotate(annotationAdded, old.Annotations[annotationAdded])
+	record := old.Annotations[annotationAdded]
+	if record != "" && len(d.changes(pod)) > 0 && pod.Annotations[annotationAdded] == "" { // kubectl replace removes it
+		d.annotate(annotationAdded, record)
 	}
 	return verdict{patch: d.changes(pod)}
 }

@@ -77,12 +77,7 @@ func (d *draft) place(nodes []podfit.Node) {
 
 // selectRuntime keeps a sandbox or VM off the Nodes that cannot run it, also if its RuntimeClass does not.
 func (d *draft) selectRuntime(nodes []podfit.Node) {
-	key := nodes[0].RuntimeLabel(&d.Pod)
-	if key == "" || slices.ContainsFunc(nodes, func(n podfit.Node) bool { return n.RuntimeLabel(&d.Pod) == "" }) {
-		return
-	}
-	// If the class has added it, a second apply of the manifest must not remove it either.
-	if d.selectLabel(key, "true"); !slices.Contains(d.added.Selector, key) {
-		d.added.Selector = append(d.added.Selector, key)
+	if !slices.ContainsFunc(nodes, func(n podfit.Node) bool { return n.RuntimeLabel(&d.Pod) == "" }) {
+		d.selectLabel(nodes[0].RuntimeLabel(&d.Pod), "true")
 	}
 }
