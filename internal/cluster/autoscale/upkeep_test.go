@@ -11,6 +11,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/utils/clock"
 
@@ -86,7 +88,8 @@ func (r *drainRig) withoutDocker() *api.Client {
 	target, _ := url.Parse(r.agent.Address)
 	server := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(p *httputil.ProxyRequest) {
 		var request api.JobRegisterRequest
-		if p.SetURL(target); p.In.URL.Path != "/v1/jobs" || p.In.Method == http.MethodGet ||
+		hasJob := p.In.URL.Path == "/v1/jobs" || strings.HasSuffix(p.In.URL.Path, "/plan")
+		if p.SetURL(target); !hasJob || p.In.Method == http.MethodGet ||
 			json.NewDecoder(p.In.Body).Decode(&request) != nil {
 			return
 		}
@@ -314,6 +317,29 @@ func TestForgottenClient(t *testing.T) {
 	if l.after(l.OrphanGuard); len(r.jobs()) != 0 || l.numbers().withheld {
 		t.Fatalf("without a PersistentVolume, the jobs are %q, the numbers %+v", r.jobs(), l.numbers())
 	}
+}
+
+// The guard is a system job, for which Nomad preempts by default.
+func TestProtectionEvictsNoJob(t *testing.T) {
+	r := newDrainRig(t)
+	l, jobs := r.lead(), r.agent.Client.Jobs()
+	l.scaling[0].Config.NomadPriority = new(intstr.FromString(config.SafePriority))
+	c, _ := l.Clients.Client(r.client)
+	filler := api.NewBatchJob("filler", "filler", "global", 1).AddDatacenter("*").AddTaskGroup(api.NewTaskGroup("g", 1).
+		AddTask(api.NewTask("t", translate.DriverMock).SetConfig("run_for", "1h").
+			Require(&api.Resources{CPU: new(10), MemoryMB: new(int(c.MemoryMB - c.ReservedMemoryMB - 15))})))
+	_, _, err := jobs.Register(filler, nil)
+	r.must(err)
+	r.await("the client has room only for the keeper", func() bool {
+		list, _, _ := jobs.Allocations("filler", false, nil)
+		return len(list) == 1
+	})
+	if _, err := l.Protect(t.Context(), r.client); err == nil || len(r.jobs()) > 0 {
+		t.Fatalf("got the jobs %q and the error %v", r.jobs(), err)
+	}
+	_, _, err = jobs.Deregister("filler", true, nil)
+	r.must(err)
+	r.await("the client is protected", func() bool { _, err := l.Protect(t.Context(), r.client); return err == nil })
 }
 
 func TestReleaseWithoutAutoscaleProtectsNewVolumes(t *testing.T) {
