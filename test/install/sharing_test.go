@@ -23,7 +23,7 @@ func TestSharing(t *testing.T) {
 	s.startStockWith(t, devcluster.Options{Clients: 3, NoConsul: true, VMImage: true})
 	archive := t.TempDir() + "/disk.tar"
 	must(t, tarball.WriteToFile(archive, tag(t, "example.com/disk:1"),
-		imageOf(t, map[string]string{"disk/demo.img": devcluster.VMImageDir + "/demo.img"})))
+		imageOfFiles(t, map[string]string{"disk/demo.img": devcluster.VMImageDir + "/demo.img"})))
 	must(t, s.LoadImages(t.Context(), archive))
 	const noQemu = "rm /usr/bin/qemu-system-x86_64"
 	for i, m := range s.Machines() {
