@@ -61,6 +61,10 @@ func (c *Controller) newEvaluation() evaluation {
 // leader counts its first sight of the clients as a recovery.
 func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
 	waiting, uid := unplacedJobs(p.entry), p.pod.UID
+	unanswered := c.lacksVerdict(p)
+	if unanswered {
+		waiting = append(waiting, p.entry.Job)
+	}
 	if len(waiting) == 0 {
 		return 0, nil
 	}
@@ -71,7 +75,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 			e.at = now.at
 		}
 	})
-	if last.recoveries != now.recoveries {
+	if last.recoveries != now.recoveries || unanswered {
 		pause = evaluationPause
 	}
 	if left := last.at.Add(pause).Sub(now.at); left > 0 {
@@ -88,6 +92,16 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 	}
 	c.evaluations.swap(uid, now)
 	return evaluationInterval, nil
+}
+
+// lacksVerdict reports whether a job has neither an allocation nor a reason, and may never get one. That happens to a
+// job that follows a purged one at once. Without a reason, a job is not withdrawn for a handover.
+func (c *Controller) lacksVerdict(p *pass) bool {
+	if len(p.entry.Allocs) > 0 || p.entry.Unplaced != "" || p.entry.Job.Stopped {
+		return false
+	}
+	_, outdated := sharing{c}.compare(p.pod, p.entry)
+	return outdated || c.withdrawals.get(p.pod.UID) != 0
 }
 
 // unplacedJobs returns the jobs of a pod and of its ephemeral containers for which Nomad has found no client.

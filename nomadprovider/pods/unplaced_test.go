@@ -28,3 +28,16 @@ func TestUnplacedJobIsEvaluatedOnATimer(t *testing.T) {
 	step(unplaced)
 	r.wantRequests()
 }
+
+func TestSecondJobWithoutVerdictIsEvaluatedSoon(t *testing.T) {
+	const evaluate = "PUT job/" + jobID + "/evaluate"
+	r := newFixture(t)
+	r.nomad.answer(evaluate, http.StatusOK, "{}")
+	pod := r.pod(nil)
+	r.withdrawals.swap(pod.UID, 1)
+	for range 2 {
+		r.must(r.evaluateAgain(ctx, r.newPass(pod, allocs.Entry{Job: podJob()}, true)))
+		r.clock.Step(evaluationPause)
+	}
+	r.wantRequests(evaluate)
+}
