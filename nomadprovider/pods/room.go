@@ -110,7 +110,7 @@ func (s sharing) compare(pod *corev1.Pod, entry allocs.Entry) (missing []string,
 		return nil, false
 	}
 	profile, avoided := s.profile(pod), s.avoided.get(pod.UID)
-	if missing = s.Room.Handovers.Avoid(pod, &profile); avoided == nil { // the job of an earlier leader
+	if missing = s.Room.Handovers.Avoid(pod, &profile); avoided == nil { // the job of an earlier leader or try
 		outdated = avoidsClient(entry)
 	} else {
 		outdated = slices.ContainsFunc(*avoided, func(id string) bool { return !slices.Contains(missing, id) })

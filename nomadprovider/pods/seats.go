@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -46,6 +47,9 @@ func (c *Controller) countSeats(uids []types.UID) {
 // withdrawn reports whether [Controller.withdraw] has begun to remove the job. If Nomad has placed the job meanwhile,
 // it can be replaced only if it cannot have started without the pod's files.
 func (c *Controller) withdrawn(p *pass) bool {
+	if p.entry.Job.Stopped && len(p.entry.Allocs) == 0 && room.IsStuck(p.pod) && c.registrations.get(p.pod.UID).IsZero() {
+		return true // an earlier leader may have begun
+	}
 	last := c.withdrawals.get(p.pod.UID)
 	return last != 0 && p.entry.Job.CreateIndex <= last &&
 		(p.alloc == nil || !p.mayHaveRun() || p.driver == translate.DriverMock) // a mock runs nothing

@@ -83,6 +83,9 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	c.registrations.swap(p.pod.UID, c.Clock.Now())
 	c.starting.swap(p.pod.UID, struct{}{})
 	created, err := c.register(ctx, p.pod.UID, namespace, result.Job)
+	if !created {
+		c.avoided.forget(p.pod.UID) // Nomad may have the job of another try
+	}
 	switch {
 	case created:
 		c.reach(p.pod.UID, podRegistered)

@@ -214,7 +214,7 @@ func (s *Handovers) Waits(l Leaver, pods Pods) bool {
 func (s *Handovers) forPreemptorLocked(l Leaver, pods Pods) *handover {
 	var heirs []*pod
 	for _, p := range slices.Concat(s.unbound(), pods.Pods(l.Node.Name)) {
-		if (p.Spec.NodeName == "" && p.Status.NominatedNodeName == l.Node.Name || isStuck(p)) &&
+		if (p.Spec.NodeName == "" && p.Status.NominatedNodeName == l.Node.Name || IsStuck(p)) &&
 			schedulinghelper.PodPriority(p) > schedulinghelper.PodPriority(l.Pod) {
 			heirs = append(heirs, newPod(p))
 		}

@@ -31,7 +31,7 @@ const (
 )
 
 // Movable reports whether a pod is stuck, and its controller is known to replace it on any Node.
-func Movable(p *corev1.Pod) bool { return isStuck(p) && (isReplica(p) || kindOf(p) == ofJob) }
+func Movable(p *corev1.Pod) bool { return IsStuck(p) && (isReplica(p) || kindOf(p) == ofJob) }
 
 // isReplica reports whether it costs nothing to replace a pod that has not started.
 func isReplica(p *corev1.Pod) bool {
@@ -189,6 +189,9 @@ func (m *mover) allowed(ctx context.Context, p *pod, from *node, targets []*plac
 
 // bears reports whether a Job can lose a pod: it ignores disruptions, or keeps at least half of its retries.
 func bears(job *batchv1.Job) bool {
+	if job.Spec.Template.Spec.NodeName != "" {
+		return false // the next pod would get the same Node
+	}
 	if policy := job.Spec.PodFailurePolicy; policy != nil && len(policy.Rules) > 0 {
 		first := policy.Rules[0] // any other rule could match before, and fail the Job
 		return first.Action == batchv1.PodFailurePolicyActionIgnore && slices.Contains(first.OnPodConditions,

@@ -113,8 +113,8 @@ func awaitsClient(p *corev1.Pod) bool {
 	return p.DeletionTimestamp == nil && !finished(p) && translate.AllocID(&p.Status) == ""
 }
 
-// isStuck reports whether a pod has a Node on which Nomad could not place it.
-func isStuck(p *corev1.Pod) bool {
+// IsStuck reports whether a pod has a Node on which Nomad could not place it.
+func IsStuck(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == translate.ConditionPlaced && c.Status == corev1.ConditionFalse
 	}) && awaitsClient(p)

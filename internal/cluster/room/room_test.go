@@ -152,8 +152,9 @@ func TestMoveFailsNoJob(t *testing.T) {
 	const rule = `podFailurePolicy: {rules: [{onPodConditions: [{type: DisruptionTarget, status: "True"}], action: `
 	for text, want := range map[string]bool{
 		"spec: {backoffLimit: 6}": true, "spec: {backoffLimit: 0}": false, "{spec: {backoffLimit: 6}, status: {failed: 3}}": false,
-		"spec: {backoffLimit: 99, backoffLimitPerIndex: 0}": false,
-		"spec: {backoffLimit: 0, " + rule + "Ignore}]}}":    true, "spec: {backoffLimit: 6, " + rule + "FailJob}]}}": false,
+		"spec: {backoffLimit: 6, template: {spec: {nodeName: a}}}": false,
+		"spec: {backoffLimit: 99, backoffLimitPerIndex: 0}":        false,
+		"spec: {backoffLimit: 0, " + rule + "Ignore}]}}":           true, "spec: {backoffLimit: 6, " + rule + "FailJob}]}}": false,
 	} {
 		var job batchv1.Job
 		if err := yaml.UnmarshalStrict([]byte(text), &job); err != nil || bears(&job) != want {

@@ -24,7 +24,7 @@ type world struct {
 	nodes   map[string]*node
 	single  []*place
 	regular []*corev1.Node
-	// stuck has the pods for which [isStuck] is true, and waiting those that kube-scheduler has found no Node for. Both
+	// stuck has the pods for which [IsStuck] is true, and waiting those that kube-scheduler has found no Node for. Both
 	// are [inOrder].
 	stuck, waiting []*pod
 	// budgets is nil until the PodDisruptionBudgets have been listed.
@@ -92,7 +92,7 @@ func (s *surveyor) survey() *world {
 	}
 	for _, profile := range s.pods.Profiles() {
 		pods := slices.DeleteFunc(s.pods.Pods(profile.Name), finished)
-		if profile.Client != "" || profile.VirtualNode == "" && slices.ContainsFunc(pods, isStuck) {
+		if profile.Client != "" || profile.VirtualNode == "" && slices.ContainsFunc(pods, IsStuck) {
 			n := &node{profile: profile}
 			n.object, _ = s.nodes.Get(profile.Name)
 			w.add(n, wrap(pods), s.members(&profile), s.usage.On)
@@ -164,7 +164,7 @@ func (w *world) add(n *node, pods []*pod, clients []nomadclients.ClientInfo, on 
 	pods = slices.DeleteFunc(pods, func(p *pod) bool { return unplaced[p.UID] == nil || !awaitsClient(p.Pod) })
 	slices.SortFunc(pods, inOrder)
 	for _, p := range pods {
-		if isStuck(p.Pod) {
+		if IsStuck(p.Pod) {
 			w.stuck = append(w.stuck, p)
 		}
 	}
