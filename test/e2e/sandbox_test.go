@@ -59,7 +59,9 @@ func TestSandbox(t *testing.T) {
 
 // testNoGVisor needs a cluster whose client lacks runsc.
 func (h *testCluster) testNoGVisor(t *testing.T) {
-	p := create(t, h.kube, namespace(t, h.kube), pod("p", "true", sandboxed))
+	ns := namespace(t, h.kube)
+	awaitEventWith(t, h.kube, create(t, h.kube, ns, pod("unbound", "true", sandboxed)), "UnschedulableOnNomad", "has gVisor")
+	p := create(t, h.kube, ns, pod("p", "true", sandboxed, func(p *corev1.Pod) { p.Spec.NodeName = "nomad" }))
 	awaitEventWith(t, h.kube, p, "FailedPlacement", "install runsc there, and run nomad-kubelet client-setup")
 }
 

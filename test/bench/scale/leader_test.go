@@ -28,9 +28,9 @@ func TestNewLeader(t *testing.T) {
 		t.Errorf("got %d requests with 4 pods, and %d with 510", few.requests, many.requests)
 	}
 
-	// A job that fits nowhere makes a new leader list the evaluations, too.
+	// A job that fits nowhere makes a new leader list the evaluations, too. With too much memory, the pod would fail.
 	large := f.pod()
-	large.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("1Ti")}
+	large.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"ephemeral-storage": resource.MustParse("2Ti")}
 	_, err := f.Kube.CoreV1().Pods(testbed.Namespace).Create(t.Context(), large, metav1.CreateOptions{})
 	f.Must(err)
 	unplaced := func() bool { return f.metric("nomad_kubelet_pods_unplaced") == 1 }
