@@ -83,7 +83,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 		// gets a clear placement error if the option is off.
 		b.constrain(api.Constraint{LTarget: "${attr.driver.docker.volumes.enabled}", Operand: "is_set"})
 	}
-	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB), Migrate: new(false), Sticky: new(false)}
+	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(sideDiskMB), Migrate: new(false), Sticky: new(false)}
 	if over := len(VariablePath(*b.job.ID)) - maxVariablePath; over > 0 && len(b.items.list) > 0 {
 		b.reject(c.path+".name", "must be %d characters shorter, because the path of its Nomad Variable has at most %d",
 			over, maxVariablePath)
@@ -101,6 +101,9 @@ func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 		b.group.Networks = []*api.NetworkResource{{Mode: "host", DNS: d}}
 	}
 }
+
+// sideDiskMB is the disk of a pod's further jobs. It is more than a hold leaves free (docs/design/room.md).
+const sideDiskMB = 100
 
 // newSideJob creates a further job of the pod, on its client.
 func (b *builder) newSideJob(name, description, client string) {

@@ -60,7 +60,7 @@ func GrowthJob(pod *corev1.Pod, client string, amount podsize.Reservation, in In
 			Attempts: new(3), Delay: new(pause), Interval: new(time.Minute), Mode: new(api.RestartPolicyModeDelay),
 		},
 	}}
-	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(minDiskMB)}
+	b.group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(sideDiskMB)}
 	return b.job
 }
 

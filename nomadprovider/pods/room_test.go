@@ -43,6 +43,6 @@ func TestJobOfEarlierTryStopsAvoiding(t *testing.T) {
 	r.must(r.start(ctx, r.unregistered(pod)))
 	failure := &api.AllocationMetric{ConstraintFiltered: map[string]int{"${node.unique.id} not client": 1}}
 	if _, outdated := s.compare(pod, allocs.Entry{Job: podJob(), Failure: failure}); !outdated {
-		t.Error("the job avoids its client for ever")
+		t.Error("the job avoids its client forever")
 	}
 }

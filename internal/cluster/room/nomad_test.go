@@ -21,6 +21,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node/nomadtest"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -267,6 +268,9 @@ func TestHoldLetsOnlyTheHeirIn(t *testing.T) {
 	if l.submit(waiting); !r.jobWaits(t.Context()) {
 		t.Error("a job waits")
 	}
+	growth := translate.GrowthJob(p.Pod, l.client.ID, podsize.Reservation{}, translate.Inputs{Cluster: "c", Node: l.profile})
+	growth = jobOn(l.client.ID, *growth.ID, "default", "default", smallTask(translate.DriverMock, jobsize.Size{}),
+		jobsize.OfGroup(growth.TaskGroups[0]).DiskMB)
 	for round := range 5 {
 		k, open := &hold{}, []handover{{node: l.profile, like: p, leavers: uids(p)}}
 		secure := func() { l.await("the hold is placed", func() bool { return r.adjust(t.Context(), k, l.client, open) }) }
@@ -274,7 +278,9 @@ func TestHoldLetsOnlyTheHeirIn(t *testing.T) {
 			l.stop(small)
 			secure()
 		}
-		l.stop(old)
+		if l.stop(old); l.fits(growth) {
+			t.Fatalf("round %d: a resize could take the room", round)
+		}
 		p = sized(fmt.Sprint("db", round), 1000, 0)
 		if old = l.submit(l.jobOf(p)); !l.runs(old) || l.runs(waiting) {
 			t.Fatalf("round %d: the successor has lost its room: %+v", round, l.usage.On(l.client.ID))
