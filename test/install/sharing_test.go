@@ -42,6 +42,7 @@ func TestSharing(t *testing.T) {
 
 	s.sh(t, "nomad job run -detach "+s.chart("queue.nomad.hcl"))
 	s.expect(t, "nomad eval list -job queue -status blocked", "queued-allocs")
+	s.expect(t, "kubectl get nodes -l type=virtual-kubelet -o jsonpath={..allocatable.pods}", "^[0-5] [0-5] [0-5]$")
 	s.sh(t, "kubectl -n shop scale deployment web --replicas=14")
 	s.expect(t, "kubectl -n shop get pods -l app=web -o jsonpath={..message}", "Too many pods")
 

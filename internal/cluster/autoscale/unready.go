@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// startPatience is how long an empty client counts as room although no pod would work there. Each new one begins so.
+	// startPatience is how long an empty or new client counts as room although no pod would work there.
 	startPatience = 2 * time.Minute
 	// mostBroken is the most clients that are replaced after that. A faulty image would grow the pool without end.
 	mostBroken = 3
@@ -23,8 +23,9 @@ func (v *view) closeUnready() {
 			continue
 		}
 		since[id] = cmp.Or(v.unreadySince[id], v.now)
-		c.broken = !c.kept && v.now.Sub(since[id]) >= startPatience
-		c.closed = c.kept || c.broken
+		overdue := v.now.Sub(since[id]) >= startPatience
+		// A new client can have jobs before it is ready, such as the test of KVM.
+		c.broken, c.closed = !c.kept && overdue, overdue || c.kept && v.now.Sub(c.info.StatusSince) >= startPatience
 	}
 	v.unreadySince = since
 }

@@ -22,6 +22,7 @@ func TestUnreadyClientIsNoRoom(t *testing.T) {
 		"empty":             {faulty, false, 1, 1, 2},
 		"without the agent": {nomadclients.ClientInfo{}, false, 1, 1, 2},
 		"in use":            {faulty, true, 1, 2, 2},
+		"new, with a job":   {nomadclients.ClientInfo{QEMU: true, StatusSince: newLimitedPool(t).now.Add(startPatience)}, true, 1, 1, 2},
 		"a faulty image":    {faulty, false, 9, 1, 1 + mostBroken},
 		"without qemu":      {nomadclients.ClientInfo{Agent: "9"}, true, 1, 2, 2},
 	} {
