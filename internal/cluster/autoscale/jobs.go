@@ -35,6 +35,7 @@ func keeperJob(cluster, client string, n translate.NodeProfile) *api.Job {
 	id := KeeperPrefix(cluster) + client
 	job.ID, job.Name = &id, &id
 	job.UI.Description = "Keeps autoscalers from removing a client that has the data of a PersistentVolume."
+	job.TaskGroups[0].EphemeralDisk.SizeMB = new(10) // with another size, Nomad would replace the running ones
 	// It must not wait for the agent. Without the agent's image, it stays pending, which protects as well.
 	job.Constraints = []*api.Constraint{{LTarget: "${node.unique.id}", Operand: "=", RTarget: client}}
 	return job

@@ -22,7 +22,7 @@ import (
 
 const (
 	// leavePatience is the longest time that a pod's end waits for the hold.
-	leavePatience = 10 * time.Second
+	leavePatience = 15 * time.Second
 	// A handover waits this long for the old pods to end, and then for the heir.
 	forLeavers, forHeir = time.Minute, 20 * time.Second
 	// The pods of a namespace can hold a client for heldAtOnce, and in the long run for heldShare of the time.

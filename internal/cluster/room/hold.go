@@ -3,13 +3,18 @@ package room
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
 	"slices"
 	"sort"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
@@ -21,21 +26,31 @@ import (
 // Nomad cannot pass room from one job to another: when an allocation ends, all waiting jobs race for it. So a hold does
 // not reserve the room itself. It reserves the client's free disk space, except for what the heirs need. A pod needs
 // 10 MB, and a Nomad job 300 MB by default. So only the heir fits, and it starts while the hold is still there.
+//
+// A client that gets allocations with more disk than is really free deletes the files of its ended ones. So a hold
+// consists of smaller jobs, which the client gets one after the other.
 
 const (
-	// holdLife is how long the job of a hold lasts. Nomad adds up to a quarter. It is replaced after holdRenewal.
+	// holdLife is how long a job of a hold lasts. Nomad adds up to a quarter. It is replaced after holdRenewal.
 	holdLife, holdRenewal = 24 * time.Second, 15 * time.Second
-	// slackMB is how much more disk space may be free before the job is replaced.
+	// slackMB is how much more disk space may be free before a job is added.
 	slackMB = 64
+	// mostPieces limits the jobs of a hold, and piecePatience the wait for each.
+	mostPieces, piecePatience = 16, 4 * time.Second
 )
 
-// hold is the state of a client's job.
+// hold is the state of a client's jobs.
 type hold struct {
-	// used is true while the client has handovers, or the job must be purged.
-	used bool
-	// job is the last one that was registered, or nil.
-	job *api.Job
-	at  time.Time
+	// used is true while the client has handovers, or a job must be purged.
+	used   bool
+	pieces []*piece
+}
+
+// piece is one job of a hold.
+type piece struct {
+	id, namespace string
+	diskMB        int64
+	at            time.Time
 }
 
 // holder writes the jobs of holds.
@@ -58,7 +73,7 @@ func (r holder) job(c nomadclients.ClientInfo, n *translate.NodeProfile, diskMB 
 	task.RestartPolicy = &api.RestartPolicy{
 		Attempts: new(1), Delay: new(holdLife), Interval: new(time.Hour), Mode: new(api.RestartPolicyModeFail),
 	}
-	// With a new value, Nomad replaces the allocation. A dry run then counts the old one as free.
+	// With a new value, Nomad replaces the allocation.
 	task.Env = map[string]string{"SINCE": strconv.FormatInt(time.Now().UnixNano(), 10)}
 	job := jobOn(c.ID, nomadclients.HoldPrefix(r.cluster)+c.ID, n.Namespace, n.NodePool, task, diskMB)
 	job.UI = &api.JobUIConfig{Description: "Keeps room for a Kubernetes pod for some seconds. Its task never starts."}
@@ -95,59 +110,117 @@ func (r holder) fitsTwice(ctx context.Context, c nomadclients.ClientInfo, h *han
 func (r holder) adjust(ctx context.Context, k *hold, c nomadclients.ClientInfo, open []handover) (done bool) {
 	var err error
 	if len(open) > 0 {
-		k.used = true
 		done, err = r.place(ctx, k, c, open)
-	} else if k.job != nil {
-		_, _, err = r.nomad.Jobs().Deregister(*k.job.ID, true, (&api.WriteOptions{Namespace: *k.job.Namespace}).WithContext(ctx))
-		k.used = err != nil && !connect.NotFound(err) && time.Since(k.at) < 2*holdLife
 	} else {
-		k.used = false
+		k.pieces = slices.DeleteFunc(k.pieces, func(p *piece) bool {
+			err = r.purge(ctx, p.namespace, p.id)
+			return err == nil || time.Since(p.at) > 2*holdLife
+		})
 	}
-	if err != nil && ctx.Err() == nil {
-		r.log.Warn("keeping room for a pod failed, retrying", "client", c.Name, "error", err)
+	if k.used = len(open)+len(k.pieces) > 0; err != nil && ctx.Err() == nil {
+		r.log.Warn("keeping room for a pod failed", "client", c.Name, "error", err)
 	}
 	return done
 }
 
-func (r holder) place(ctx context.Context, k *hold, c nomadclients.ClientInfo, open []handover) (done bool, err error) {
-	n := open[0].node
-	if k.job != nil {
-		n.Namespace = *k.job.Namespace
+func (r holder) purge(ctx context.Context, namespace, id string) error {
+	_, _, err := r.nomad.Jobs().Deregister(id, true, (&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
+	if connect.NotFound(err) {
+		return nil
 	}
+	return err
+}
+
+func (r holder) place(ctx context.Context, k *hold, c nomadclients.ClientInfo, open []handover) (done bool, err error) {
+	n, prefix := &open[0].node, nomadclients.HoldPrefix(r.cluster)+c.ID+"-"
 	// spare is what the heirs need beyond what the leavers still have.
-	var held, spare int64
+	var spare int64
 	for _, h := range open {
 		spare += cmp.Or(h.heir, h.like).need(&h.node).DiskMB
 	}
 	for _, a := range r.usage.On(c.ID) {
-		switch own := a.Job == nomadclients.HoldPrefix(r.cluster)+c.ID; {
+		switch own := strings.HasPrefix(a.Job, prefix); {
 		case own && a.Stopping:
 			return false, nil // it still counts
-		case own:
-			held = a.DiskMB
+		case own && !slices.ContainsFunc(k.pieces, func(p *piece) bool { return p.id == a.Job }):
+			return false, r.purge(ctx, n.Namespace, a.Job) // it could end at any time
 		case slices.ContainsFunc(open, func(h handover) bool { return slices.Contains(h.leavers, a.Pod) }):
 			spare -= a.DiskMB
 		}
 	}
-	if k.job != nil && held != jobsize.OfGroup(k.job.TaskGroups[0]).DiskMB && time.Since(k.at) < time.Second {
-		return false, nil // Nomad is about to place it
+	excess, err := r.excess(ctx, c, n, max(spare, 0))
+	old := func(p *piece) bool { return time.Since(p.at) >= holdRenewal }
+	if err != nil || excess == 0 && !slices.ContainsFunc(k.pieces, old) || excess < 0 && len(k.pieces) == 0 {
+		return err == nil, err
 	}
+	largest, err := r.largestPiece(ctx, c.ID)
+	if err != nil {
+		return false, err
+	}
+	if excess > largest*int64(mostPieces-len(k.pieces)) {
+		return true, errors.New("too little of the client's disk is free")
+	}
+	for _, p := range slices.Clone(k.pieces) {
+		if less := min(max(-excess, 0), p.diskMB-minDiskMB); less > 0 || old(p) {
+			p.diskMB, excess = min(p.diskMB-less, largest), excess+less
+			if err := r.put(ctx, k, p, c, n); err != nil {
+				return false, err
+			}
+		}
+	}
+	for ; excess >= minDiskMB && err == nil; excess -= largest {
+		p := &piece{id: prefix + strings.ToLower(rand.Text()[:6]), namespace: n.Namespace, diskMB: min(excess, largest)}
+		k.pieces = append(k.pieces, p)
+		err = r.put(ctx, k, p, c, n)
+	}
+	return false, err
+}
+
+// excess returns how much more disk than spare a client has unreserved, or 0 if that is less than slackMB. It can be
+// negative. Only Nomad knows all jobs, so dry runs find it.
+func (r holder) excess(ctx context.Context, c nomadclients.ClientInfo, n *translate.NodeProfile, spare int64) (_ int64, err error) {
 	fits := func(diskMB int64) bool {
 		var failure *api.AllocationMetric
 		if err == nil {
-			failure, err = plan(ctx, r.nomad, r.job(c, &n, diskMB+max(spare, 0)))
+			failure, err = plan(ctx, r.nomad, r.job(c, n, diskMB))
 		}
 		return err == nil && failure == nil
 	}
-	if held > 0 && time.Since(k.at) < holdRenewal && fits(held) && !fits(held+slackMB) {
-		return err == nil, err
+	if !fits(spare+slackMB) && (spare == 0 || fits(spare)) {
+		return 0, err
 	}
-	// Only Nomad knows all jobs.
-	most := int64(sort.Search(int(c.DiskMB), func(mb int) bool { return !fits(int64(mb) + 1) }))
-	if err != nil || most < minDiskMB {
-		return err == nil && held == 0, err // the last hold may have begun to stop
+	free := sort.Search(int(c.DiskMB), func(mb int) bool { return !fits(int64(mb) + 1) })
+	return int64(free) - spare, err
+}
+
+// largestPiece leaves a margin for the allocations that a client gets at the same time, and for what its tasks write.
+func (r holder) largestPiece(ctx context.Context, client string) (diskMB int64, err error) {
+	var stats struct{ AllocDirStats struct{ Available int64 } }
+	q := (&api.QueryOptions{Params: map[string]string{"node_id": client}}).WithContext(ctx)
+	if _, err := r.nomad.Raw().Query("/v1/client/stats", &stats, q); err != nil {
+		return 0, fmt.Errorf("read the free disk space: %w", err)
 	}
-	k.job, k.at = r.job(c, &n, most), time.Now()
-	_, _, err = r.nomad.Jobs().Register(k.job, (&api.WriteOptions{Namespace: n.Namespace}).WithContext(ctx))
-	return false, err
+	return max(stats.AllocDirStats.Available>>20*3/4, minDiskMB), nil
+}
+
+// put registers a piece, and waits until the client has it. Otherwise, it removes the piece.
+func (r holder) put(ctx context.Context, k *hold, p *piece, c nomadclients.ClientInfo, n *translate.NodeProfile) error {
+	job := r.job(c, n, p.diskMB)
+	job.ID, job.Name, job.Namespace, p.at = &p.id, &p.id, &p.namespace, time.Now()
+	result, _, err := r.nomad.Jobs().Register(job, (&api.WriteOptions{Namespace: p.namespace}).WithContext(ctx))
+	if err == nil {
+		err = wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, piecePatience, false, func(ctx context.Context) (bool, error) {
+			list, _, err := r.nomad.Jobs().Allocations(p.id, false, (&api.QueryOptions{Namespace: p.namespace}).WithContext(ctx))
+			return slices.ContainsFunc(list, func(a *api.AllocationListStub) bool {
+				return a.CreateIndex > result.JobModifyIndex && len(a.TaskStates) > 0
+			}), err
+		})
+	}
+	if err == nil {
+		return nil
+	}
+	if r.purge(ctx, p.namespace, p.id) == nil {
+		k.pieces = slices.DeleteFunc(k.pieces, func(other *piece) bool { return other == p })
+	}
+	return fmt.Errorf("place job %s: %w", p.id, err)
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -36,7 +37,13 @@ type lab struct {
 }
 
 func newLab(t *testing.T, sees string) *lab {
-	agent := nomadtest.Start(t, "client {\nmemory_total_mb = 2100\ncpu_total_compute = 3990\nreserved {\nmemory = 100\ncpu = 7\n}\n}")
+	// The client has had twice as much free disk space at its start.
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(os.TempDir(), &disk); err != nil {
+		t.Fatal(err)
+	}
+	agent := nomadtest.Start(t, fmt.Sprintf("client {\nmemory_total_mb = 2100\ncpu_total_compute = 3990\ndisk_free_mb = %d\n"+
+		"reserved {\nmemory = 100\ncpu = 7\n}\n}", 2*disk.Bavail*uint64(disk.Bsize)>>20))
 	l := &lab{T: t, nomad: agent.Client, usage: nomadclients.NewUsage(sees)}
 	clients := nomadclients.New(l.nomad, hclog.NewNullLogger(), clock.RealClock{})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -289,4 +296,35 @@ func TestHoldLetsOnlyTheHeirIn(t *testing.T) {
 	}
 	l.stop(old)
 	l.await("the waiting job gets the room without a hold", func() bool { return l.runs(waiting) })
+}
+
+func TestHoldDeletesNoFilesOfEndedJobs(t *testing.T) {
+	l := newLab(t, "*")
+	job, q := l.submit(l.other("ended", 1, 10)), &api.QueryOptions{Namespace: "others"}
+	read := func() error {
+		list, _, err := l.nomad.Jobs().Allocations("ended", false, q)
+		l.must(err)
+		_, _, err = l.nomad.AllocFS().Stat(&api.Allocation{ID: list[0].ID, NodeID: l.client.ID}, "reserve", q)
+		return err
+	}
+	l.await("the job has files", func() bool { return read() == nil })
+	l.stop(job)
+	r, k := holder{l.nomad, "c", l.usage, hclog.New(&hclog.LoggerOptions{Output: t.Output()})}, &hold{}
+	for _, disk := range []string{"0", "150Mi"} { // the second round also renews the hold
+		heir := sized("db", 100, 0)
+		heir.Spec.Containers[0].Resources.Requests[corev1.ResourceEphemeralStorage] = resource.MustParse(disk)
+		l.await("the hold is placed", func() bool { return r.adjust(t.Context(), k, l.client, []handover{{node: l.profile, like: heir}}) })
+		if !l.fits(l.jobOf(heir)) || l.fits(l.other("rival", 1, 10)) {
+			t.Fatalf("disk %s: want room only for the heir: %+v", disk, l.usage.On(l.client.ID))
+		}
+		for _, p := range k.pieces {
+			p.at = p.at.Add(-holdRenewal)
+		}
+	}
+	l.must(read())
+
+	// The control: one job of that size has the files deleted.
+	r.adjust(t.Context(), k, l.client, nil)
+	l.submit(r.job(l.client, &l.profile, l.client.DiskMB))
+	l.await("Nomad has collected the job", func() bool { return read() != nil })
 }
