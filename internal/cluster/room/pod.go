@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -72,6 +73,9 @@ func newPod(p *corev1.Pod) *pod {
 
 // need returns what Nomad would reserve for the pod on a Node.
 func (p *pod) need(n *translate.NodeProfile) jobsize.Size {
+	if len(p.Spec.InitContainers)+len(p.Spec.Containers) > limits.Containers.Most {
+		return jobsize.Size{MemoryMB: math.MaxInt32} // it will be rejected, and its outline would stall all offers
+	}
 	key := sizing{cmp.Or(n.VirtualNode, n.Name), n.MHzPerCore, n.MemoryOversubscription}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -162,3 +162,11 @@ func TestMoveFailsNoJob(t *testing.T) {
 		}
 	}
 }
+
+func TestPodWithTooManyContainersIsNotSized(t *testing.T) {
+	p, n := sized("huge", 10, 0), profileOf("a")
+	p.Spec.InitContainers = make([]corev1.Container, 300)
+	if need := p.need(&n); need.MHz != 0 || need.MemoryMB < 1<<30 {
+		t.Errorf("got %+v", need)
+	}
+}
