@@ -1,6 +1,7 @@
 package diskformat
 
 import (
+	"bufio"
 	"compress/flate"
 	"encoding/binary"
 	"io"
@@ -9,12 +10,17 @@ import (
 )
 
 // qcow2Content reads what a guest sees of a qcow2 file (docs/interop/qcow2.txt in qemu). The file is not trusted, so no
-// table is loaded.
+// table is loaded. It is not safe for concurrent use.
 type qcow2Content struct {
 	file                 io.ReaderAt
 	clusterBits          uint32
 	l1, l1Entries, entry int64
 	zstd                 bool
+
+	// The decoders serve all clusters. A new one takes 90 times the memory of the smallest cluster.
+	compressed bufio.Reader
+	inflater   io.Reader
+	unzstd     *zstd.Decoder
 }
 
 const maxClusterBits = 21
@@ -87,14 +93,25 @@ func (q *qcow2Content) readCluster(cluster []byte, index int64) error {
 }
 
 func (q *qcow2Content) decompress(cluster []byte, from io.Reader) error {
-	if !q.zstd {
-		_, err := io.ReadFull(flate.NewReader(from), cluster)
-		return err
-	}
-	d, err := zstd.NewReader(from, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(2*uint64(len(cluster))))
+	q.compressed.Reset(from)
+	d, err := q.decoder()
 	if err == nil {
-		defer d.Close()
 		_, err = io.ReadFull(d, cluster)
 	}
 	return err
+}
+
+// decoder returns the content of q.compressed.
+func (q *qcow2Content) decoder() (_ io.Reader, err error) {
+	switch {
+	case q.inflater != nil:
+		return q.inflater, q.inflater.(flate.Resetter).Reset(&q.compressed, nil)
+	case q.unzstd != nil:
+		return q.unzstd, q.unzstd.Reset(&q.compressed)
+	case q.zstd: // without concurrency, it needs no Close
+		q.unzstd, err = zstd.NewReader(&q.compressed, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(2<<q.clusterBits))
+		return q.unzstd, err
+	}
+	q.inflater = flate.NewReader(&q.compressed)
+	return q.inflater, nil
 }
