@@ -122,6 +122,13 @@ test-race: programs bin/runsc storage-programs ## Shuffle end-to-end tests, with
 		$(MAKE) -k -o programs $(RACE_LANES) TEST_FLAGS='-shuffle=on $(TEST_FLAGS)' || code=1; \
 	done; ! grep -r '' $(RACES) && exit $$code
 
+FUZZ ?= .
+FUZZ_TIME ?= 5m
+FUZZ_MIB ?= 2048
+.PHONY: fuzz
+fuzz: ## Run each fuzz target under a memory cap (as root, not in CI) [FUZZ=PATTERN FUZZ_TIME=5m FUZZ_MIB=2048]
+	@tools/test/fuzz.sh '$(FUZZ)' $(FUZZ_MIB) $(GO) test -vet=off -fuzztime $(FUZZ_TIME) $(TEST_FLAGS)
+
 .PHONY: test-storage
 test-storage: ## Run the tests of volumes with their long cases (as root, not in CI)
 	@$(MAKE) --no-print-directory e2e-storage TEST_FLAGS=-long

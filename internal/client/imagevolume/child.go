@@ -39,6 +39,11 @@ func runChild(dir string, file *os.File) error {
 	if err := json.NewDecoder(os.Stdin).Decode(&layers); err != nil {
 		return err
 	}
+	return applyHere(dir, file, layers)
+}
+
+// applyHere is [applyLayers] in this process.
+func applyHere(dir string, file io.ReaderAt, layers []extent) error {
 	for _, e := range layers {
 		// This changes the root of its thread, so no link in a layer leads outside.
 		if _, err := chrootarchive.ApplyLayer(dir, io.NewSectionReader(file, e.Offset, e.Size)); err != nil {
