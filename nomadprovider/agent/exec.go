@@ -1,15 +1,12 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/pkg/stdcopy"
@@ -104,109 +101,6 @@ func (s *streams) guestSizes(ctx context.Context) <-chan guestapi.Size {
 		return nil
 	})
 	return sizes
-}
-
-// exec runs a command in a container or a VM and returns the exit code. If ctx ends first, exec returns at once. In
-// that case, a command in a container gets the given signal.
-func (a *Agent) exec(
-	ctx context.Context, container string, argv []string, s streams, signal syscall.Signal,
-) (code int, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	if m := a.vmOf(container); m != nil && s.tty {
-		return m.ExecInTerminal(ctx, argv, s.in, orDiscard(s.out), s.guestSizes(ctx))
-	} else if m != nil {
-		return m.Exec(ctx, argv, s.in, orDiscard(s.out), orDiscard(s.errOut))
-	}
-	created, err := a.Docker.ExecCreate(ctx, container, client.ExecCreateOptions{
-		Cmd: argv, TTY: s.tty, AttachStdin: s.in != nil, AttachStdout: true, AttachStderr: true, DetachKeys: detachKeys,
-	})
-	if err != nil {
-		return 0, err
-	}
-	output := &startFilter{out: orDiscard(s.out), failed: sync.OnceValue(func() bool {
-		return a.failedToStart(ctx, created.ID)
-	})}
-	s.out = output
-	defer func() {
-		if err != nil && len(output.message) == 0 {
-			go a.terminate(context.WithoutCancel(ctx), container, created.ID, signal, s.tty)
-		}
-	}()
-	engine, err := a.Docker.ExecAttach(ctx, created.ID, client.ExecAttachOptions{TTY: s.tty})
-	if err != nil {
-		return 0, err
-	}
-	go s.resize(ctx, func(size client.ContainerResizeOptions) error {
-		_, err := a.Docker.ExecResize(ctx, created.ID, client.ExecResizeOptions(size))
-		return err
-	})
-	err = s.copy(ctx, engine.HijackedResponse, true)
-	if len(output.message) > 0 {
-		return 0, fmt.Errorf("failed to exec in container: %s", bytes.TrimSpace(output.message))
-	} else if err != nil {
-		return 0, err
-	}
-	end, err := a.Docker.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
-	if err == nil && end.Running {
-		err = errors.New("the command has closed its output but is still running")
-	}
-	return end.ExitCode, err
-}
-
-// startFilter passes on a command's standard output. If the command cannot start, Docker writes the reason to the same
-// stream. startFilter keeps that text instead.
-type startFilter struct {
-	out     io.Writer
-	failed  func() bool
-	message []byte
-}
-
-func (f *startFilter) Write(p []byte) (int, error) {
-	if !f.failed() {
-		return f.out.Write(p)
-	}
-	f.message = append(f.message, p...)
-	return len(p), nil
-}
-
-// failedToStart reports whether a command has ended without ever having a process. Docker records this before it writes
-// the reason, so the answer is final as soon as there is output.
-func (a *Agent) failedToStart(ctx context.Context, command string) bool {
-	c, err := a.Docker.ExecInspect(ctx, command, client.ExecInspectOptions{})
-	return err == nil && !c.Running && c.PID == 0 && c.ExitCode != 0
-}
-
-// terminate ends a command with the given signal. It first waits until the command has started. A command with a
-// terminal also gets SIGKILL after shellTimeout, because an interactive shell can ignore the first signal.
-func (a *Agent) terminate(ctx context.Context, container, command string, signal syscall.Signal, tty bool) {
-	pid := a.pid(ctx, command)
-	if pid == 0 {
-		return
-	}
-	// Signal the whole process group. Each command in a container is the leader of its own session and process group
-	// (runc, libcontainer/nsenter/nsexec.c).
-	if err := signalCommand(ctx, container, command, -pid, signal); err != nil && !errors.Is(err, syscall.ESRCH) {
-		a.Log.Warn("sending signal to command failed", "pid", pid, "error", err)
-	}
-	if tty && timeutil.Sleep(ctx, shellTimeout) && a.pid(ctx, command) == pid {
-		_ = signalCommand(ctx, container, command, pid, syscall.SIGKILL) // fails if it has ended
-	}
-}
-
-// pid returns the process ID of a command, or 0 if it has ended. It waits until the command has started.
-func (a *Agent) pid(ctx context.Context, command string) int {
-	for range startTries {
-		c, err := a.Docker.ExecInspect(ctx, command, client.ExecInspectOptions{})
-		switch {
-		case err != nil || c.PID != 0 && !c.Running:
-			return 0
-		case c.PID != 0:
-			return c.PID
-		}
-		timeutil.Sleep(ctx, startPause)
-	}
-	return 0
 }
 
 // readRequest decodes the JSON body of a request. It must read the whole body: only then does net/http cancel the

@@ -11,15 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/errdefs"
-	"github.com/moby/moby/client"
-	corev1 "k8s.io/api/core/v1"
-
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logread"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -34,9 +28,6 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	path, container, err := a.Logs.Find(want.Name, want.Previous)
-	if m := a.vmByLog(want.Name); m != nil && !want.Previous {
-		container = want.Name // openLog finds a VM by the name of its log
-	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		http.Error(w, "the client has no log of this container", http.StatusNotFound)
@@ -51,7 +42,7 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
-	log, err := a.openLog(path, container, want.Options)
+	log, err := a.openLog(path, container, want)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		http.Error(w, "the log of this container is lost: Docker has removed its file", http.StatusNotFound)
@@ -73,24 +64,12 @@ func (a *Agent) serveLog(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// openLog opens the log at a path. container is a Docker container ID or the name of a VM's log. If it is empty, the
-// log has ended.
-func (a *Agent) openLog(path, container string, o corev1.PodLogOptions) (*logread.Reader, error) {
-	o.Follow = o.Follow && container != ""
-	return logread.Open(logfiles.Log(path), o, func(ctx context.Context) bool {
-		if m := a.vmByLog(container); m != nil {
-			if m.Running() {
-				return true
-			}
-			timeutil.Sleep(ctx, assume.OutputDelay)
-			return false
-		}
-		// Docker reports an exit only after it has written the complete log. Containers can run while it is down.
-		found, err := a.Docker.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
-		if err != nil {
-			return !errdefs.IsNotFound(err)
-		}
-		return found.Container.State != nil && found.Container.State.Running
+// openLog opens a log. path and container are the results of [podlogs.Dir.Find].
+func (a *Agent) openLog(path, container string, want agentapi.LogRequest) (*logread.Reader, error) {
+	want.Options.Follow = want.Options.Follow && a.writerOf(want, container) != nil
+	return logread.Open(logfiles.Log(path), want.Options, func(ctx context.Context) bool {
+		w := a.writerOf(want, container)
+		return w != nil && w.Logging(ctx)
 	})
 }
 

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,28 +11,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
-
-// vmUsage returns the usage of a VM: the CPU time of qemu and the memory of the guest.
-func vmUsage(ctx context.Context, m *podVM, target agentapi.UsageTarget) (u agentapi.Usage, err error) {
-	pid, guest, err := m.Inspect(ctx)
-	if pid == 0 {
-		return u, err // other errors only mean that the guest's memory usage is unknown
-	}
-	if u, err = processUsage(pid); err != nil {
-		return u, err
-	}
-	u.Memory, u.WorkingSet = u.RSS, u.RSS
-	cpu, _ := m.Throttling() // fails if the VM has just ended
-	u.Periods, u.ThrottledPeriods, u.Throttled = cpu.Periods, cpu.ThrottledPeriods, uint64(cpu.Throttled)
-	if guest != nil {
-		u.Memory = guest.Total - guest.Available
-		u.WorkingSet = u.Memory
-	}
-	if target.Network {
-		u.Interfaces, err = interfacesOf(pid)
-	}
-	return u, err
-}
 
 // processUsage returns the resource usage of a process. It does not set the fields Memory and WorkingSet.
 func processUsage(pid int) (u agentapi.Usage, err error) {

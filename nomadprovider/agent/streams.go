@@ -4,13 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"syscall"
 	"time"
 
-	containertypes "github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/client"
 	corev1 "k8s.io/api/core/v1"
 	remotecommandconsts "k8s.io/apimachinery/pkg/util/remotecommand"
 	"k8s.io/cri-streaming/pkg/streaming/portforward"
@@ -20,10 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/execstream"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podstdin"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
 )
 
 const (
@@ -48,6 +42,8 @@ type session struct {
 	network *netdial.Namespace
 	// allocation is set for port-forward.
 	allocation string
+	// attach is set for attach.
+	attach attachment
 }
 
 var (
@@ -68,20 +64,11 @@ func (a *Agent) serveExec(w http.ResponseWriter, r *http.Request) {
 
 func (a *Agent) serveAttach(w http.ResponseWriter, r *http.Request) {
 	container := r.URL.Query().Get(agentapi.ContainerParam)
-	var config *containertypes.Config // nil for a VM
-	if a.vmOf(container) == nil {
-		c, err := a.Docker.ContainerInspect(r.Context(), container, client.ContainerInspectOptions{})
-		if err != nil {
+	a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
+		var err error
+		if s.attach, err = a.workloadOf(container).Attach(s.ctx, o); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
-		}
-		container, config = c.Container.ID, c.Container.Config
-	}
-	a.serveStreams(w, r, func(w http.ResponseWriter, r *http.Request, s *session, o *crirc.Options) {
-		// The container's configuration decides whether there is a terminal; the request does not
-		// (pkg/kubelet/kubelet_pods.go, GetAttach). With a terminal, there is no separate stderr.
-		if config != nil {
-			o.TTY, o.Stderr = config.Tty, o.Stderr && !config.Tty
 		}
 		crirc.ServeAttach(w, r, s, "", "", container, o, streamIdle, streamCreation,
 			remotecommandconsts.SupportedStreamingProtocols)
@@ -109,58 +96,22 @@ func (s *session) ExecInContainer(ctx context.Context, _, _, container string, a
 	}
 	all := streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize}
 	// Send SIGHUP to the command if kubectl disconnects. To keep running, a command can ignore SIGHUP (nohup).
-	code, err := s.exec(ctx, container, argv, all, syscall.SIGHUP)
+	code, err := s.workloadOf(container).Exec(ctx, argv, all, syscall.SIGHUP)
 	if err == nil && code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
 	}
 	return err
 }
 
-// AttachContainer implements [crirc.Attacher]. container is a Docker container ID or the name of a VM.
-func (s *session) AttachContainer(ctx context.Context, _, _, container string,
+// AttachContainer implements [crirc.Attacher].
+func (s *session) AttachContainer(ctx context.Context, _, _, _ string,
 	in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan crirc.TerminalSize) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if !s.stdin {
 		in = nil
 	}
-	if m := s.vmOf(container); m != nil && in == nil {
-		release, err := s.shares().streams.take(tenant.Of(s.ctx))
-		if err != nil {
-			return err
-		}
-		defer release()
-		return s.followVM(ctx, m, orDiscard(out))
-	} else if m != nil {
-		return m.Console.Join(ctx, in, orDiscard(out))
-	}
-	var stdinOnce net.Conn // the input of a container with stdinOnce
-	if in != nil {
-		stdinOnce, _ = podstdin.Dial(container) // fails for a container without stdinOnce
-	}
-	if stdinOnce != nil {
-		defer stdinOnce.Close()
-	}
-	engine, err := s.Docker.ContainerAttach(ctx, container, client.ContainerAttachOptions{
-		Stream: true, Stdin: in != nil && stdinOnce == nil, Stdout: true, Stderr: true, DetachKeys: detachKeys,
-	})
-	if err != nil {
-		return err
-	}
-	if stdinOnce != nil { // send input only after attaching, because the container may exit as soon as it has input
-		go func(in io.Reader) {
-			_, _ = io.Copy(stdinOnce, in) // ends when the client or the container closes its side
-			stdinOnce.Close()
-		}(in)
-		in = nil
-	}
-	all := streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize}
-	go all.resize(ctx, func(size client.ContainerResizeOptions) error {
-		_, err := s.Docker.ContainerResize(ctx, container, size)
-		return err
-	})
-	// Do not forward the end of the input (EOF), because Docker would then close the output, too.
-	return all.copy(ctx, engine.HijackedResponse, false)
+	return s.attach(ctx, streams{in: in, out: out, errOut: errOut, tty: tty, sizes: resize})
 }
 
 func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
@@ -183,23 +134,6 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 
-// dialLocal connects to a port on the pod's localhost, or to the screen of its VM.
-func (s *session) dialLocal(port int32) (halfCloser, error) {
-	if sandbox, err := gvisor.Of(s.allocation); err != nil {
-		return nil, err
-	} else if sandbox != nil {
-		return dialSandbox(s.ctx, sandbox, int(port))
-	}
-	conn, err := s.dialScreen(s.ctx, s.allocation, port)
-	if conn == nil && err == nil {
-		conn, err = s.network.Dial(func() (net.Conn, error) { return vmnet.DialLocal(s.ctx, int(port)) })
-	}
-	if err != nil {
-		return nil, err
-	}
-	return conn.(halfCloser), nil
-}
-
 // PortForward implements [portforward.PortForwarder]. It forwards one connection.
 func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
 	release, err := s.shares().streams.take(tenant.Of(s.ctx))
@@ -207,7 +141,7 @@ func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream
 		return err
 	}
 	defer release()
-	conn, err := s.dialLocal(port)
+	conn, err := s.portsOf(s.allocation).Dial(s.ctx, s.network, int(port))
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"sync"
 	"time"
@@ -54,8 +53,9 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 			}
 			continue
 		}
+		target := a.workloadOf(c.Container)
 		measure := func() {
-			u, err := a.usage(ctx, c)
+			u, err := target.Usage(ctx, c.Network)
 			if err != nil {
 				a.Log.Debug("reading container usage failed", "container", c.Container, "error", err)
 				return
@@ -67,8 +67,8 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 			defer mu.Unlock()
 			answer.Containers[c.Container] = u
 		}
-		if a.vmOf(c.Container) != nil {
-			g.Go(measure) // with a small CPU limit, each VM can need most of the request's time
+		if target.SlowUsage() {
+			g.Go(measure)
 		} else {
 			inTurn(ctx, &g, slots, a.runs.namespaceOf(podruns.Allocation(c.Container)), measure)
 		}
@@ -76,34 +76,6 @@ func (a *Agent) serveUsage(w http.ResponseWriter, r *http.Request) {
 	g.Wait()
 	answer.Incomplete = ctx.Err() != nil
 	_ = json.NewEncoder(w).Encode(answer) // fails if the client has disconnected
-}
-
-func (a *Agent) usage(ctx context.Context, target agentapi.UsageTarget) (u agentapi.Usage, err error) {
-	if m := a.vmOf(target.Container); m != nil {
-		return vmUsage(ctx, m, target)
-	}
-	c, err := a.Docker.ContainerInspect(ctx, target.Container, client.ContainerInspectOptions{})
-	if err != nil {
-		return u, err
-	}
-	if c.Container.State == nil || c.Container.State.Pid == 0 {
-		return u, errors.New("the container is not running")
-	}
-	answer, err := a.Docker.ContainerStats(ctx, c.Container.ID, client.ContainerStatsOptions{})
-	if err != nil {
-		return u, err
-	}
-	defer answer.Body.Close()
-	var stats engineStats
-	if err := json.NewDecoder(answer.Body).Decode(&stats); err != nil {
-		return u, err
-	}
-	u = stats.usage()
-	u.ID, u.Cgroup = c.Container.ID, stats.cgroupUsage(c.Container.State.Pid)
-	if target.Network {
-		u.Interfaces, err = interfacesOf(c.Container.State.Pid)
-	}
-	return u, err
 }
 
 // imageID returns the ID of a container's image for the pod's status. As in the kubelet, the ID is the image's

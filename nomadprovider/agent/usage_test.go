@@ -65,7 +65,7 @@ func TestUsage(t *testing.T) {
 			RSS: 300, Cache: 600, Swap: &zero, Faults: 50, MajorFaults: 2},
 		"v2": {ID: "id-v2", At: at, CPU: 7e6, Memory: 1000, WorkingSet: 0, RSS: 300, Cache: 600, Faults: 50, MajorFaults: 2},
 	} {
-		got, err := a.usage(t.Context(), agentapi.UsageTarget{Container: name, Network: true})
+		got, err := a.workloadOf(name).Usage(t.Context(), true)
 		if ifs, _ := net.Interfaces(); err != nil || len(got.Interfaces) == 0 && len(ifs) > 1 {
 			t.Errorf("%s: %v, traffic %v", name, err, got.Interfaces)
 		}
@@ -74,7 +74,7 @@ func TestUsage(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"none", "stopped"} {
-		if _, err := a.usage(t.Context(), agentapi.UsageTarget{Container: name}); err == nil {
+		if _, err := a.workloadOf(name).Usage(t.Context(), false); err == nil {
 			t.Errorf("usage of %s", name)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -85,15 +84,4 @@ func (m *podVM) unlockImages() {
 	for _, image := range m.images {
 		image.Close()
 	}
-}
-
-// dialScreen connects to the screen of an allocation's VM. It returns nil, nil if the port is not that of a screen.
-func (a *Agent) dialScreen(ctx context.Context, allocation string, port int32) (net.Conn, error) {
-	a.vms.mu.Lock()
-	m := a.vms.byAllocation[allocation]
-	a.vms.mu.Unlock()
-	if m == nil || port != vmspec.ScreenPort || !m.HasScreen() {
-		return nil, nil
-	}
-	return (&net.Dialer{}).DialContext(ctx, "unix", m.path(vmspec.Screen))
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"net/http"
@@ -15,8 +14,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/hostdns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
@@ -50,6 +47,7 @@ type podVMs struct {
 // podVM is the VM of a pod.
 type podVM struct {
 	*vm.VM
+	name string // its [agentapi.ContainerName]
 	dir  string // the directory of its task
 	stop context.CancelFunc
 	// images has the disk image and the CDs by the path of their link. They are locked, so that they stay in the cache.
@@ -104,9 +102,7 @@ func (a *Agent) beginVM(ctx context.Context, p pod, v *agentapi.VM) (*podVM, err
 	if v.Task == "" || filepath.Base(v.Task) != v.Task || !filepath.IsLocal(v.Task) {
 		return nil, fmt.Errorf("invalid task name %q", v.Task)
 	}
-	a.vms.mu.Lock()
-	m := a.vms.byAllocation[p.allocation]
-	a.vms.mu.Unlock()
+	m := a.vmIn(p.allocation)
 	dir := filepath.Join(a.Allocations, p.allocation, v.Task)
 	if m == nil {
 		if err := a.awaitQemu(ctx, p, dir); err != nil {
@@ -212,7 +208,7 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 		return nil, fmt.Errorf("create the VM's log: %w", err)
 	}
 	vmCtx, stop := context.WithCancel(a.vms.ctx)
-	m := &podVM{VM: v, dir: dir, stop: stop, log: config.Log}
+	m := &podVM{VM: v, name: name, dir: dir, stop: stop, log: config.Log}
 	if err := m.lockImages(); err != nil {
 		stop()
 		return nil, err
@@ -312,12 +308,19 @@ func (a *Agent) removeVM(allocation string) {
 func (a *Agent) vmOf(name string) *podVM {
 	a.vms.mu.Lock()
 	defer a.vms.mu.Unlock()
-	for allocation, m := range a.vms.byAllocation {
-		if agentapi.ContainerName(allocation, filepath.Base(m.dir)) == name {
+	for _, m := range a.vms.byAllocation {
+		if m.name == name {
 			return m
 		}
 	}
 	return nil
+}
+
+// vmIn returns the VM of an allocation, or nil if it has none.
+func (a *Agent) vmIn(allocation string) *podVM {
+	a.vms.mu.Lock()
+	defer a.vms.mu.Unlock()
+	return a.vms.byAllocation[allocation]
 }
 
 // vmByLog returns the VM whose log has the given name ([agentapi.VM.Log]), or nil if there is none.
@@ -330,21 +333,6 @@ func (a *Agent) vmByLog(name string) *podVM {
 		}
 	}
 	return nil
-}
-
-// followVM copies new console output of a VM to out, for kubectl attach without input. It reads the VM's log instead
-// of the console, because the console accepts only one connection at a time.
-func (a *Agent) followVM(ctx context.Context, m *podVM, out io.Writer) error {
-	path, _, err := a.Logs.Find(m.log, false)
-	if err != nil {
-		return err
-	}
-	log, err := a.openLog(path, m.log, corev1.PodLogOptions{Follow: true, TailLines: new(int64(0))})
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	return log.Copy(ctx, out)
 }
 
 var errNoVM = errors.New("VM not found on this Nomad client")

@@ -11,33 +11,36 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // runscTimeout limits the calls of runsc for one signal or connection. A sandbox could refuse to answer.
 const runscTimeout = 30 * time.Second
 
-// signalCommand sends a signal to a command in a container. target is the process or process group, as in kill(2). With
-// gVisor, that is only a process of runsc, so the signal goes into the sandbox instead.
-func signalCommand(ctx context.Context, container, command string, target int, signal syscall.Signal) error {
-	sandbox, err := gvisor.Of(podruns.Allocation(container))
-	if sandbox == nil {
-		return errors.Join(err, syscall.Kill(target, signal))
+// sandboxWorkload is a container in gVisor. The client sees neither its processes nor its network stack.
+type sandboxWorkload struct {
+	containerWorkload
+	sandbox *gvisor.Sandbox
+	// unreadable says why sandbox is nil. All that Docker does still works then, such as a stop.
+	unreadable error
+}
+
+// SignalCommand implements [dockerWorkload]. target is only a process of runsc, so the signal goes into the sandbox.
+func (w sandboxWorkload) SignalCommand(ctx context.Context, command string, target int, signal syscall.Signal) error {
+	if w.unreadable != nil {
+		return errors.Join(w.unreadable, syscall.Kill(target, signal))
 	}
 	ctx, cancel := context.WithTimeout(ctx, runscTimeout)
 	defer cancel()
-	return sandbox.Signal(ctx, command, signal)
+	return w.sandbox.Signal(ctx, command, signal)
 }
 
-// halfCloser is a connection that can end its output and continue to read.
-type halfCloser interface {
-	io.ReadWriteCloser
-	CloseWrite() error
-}
-
-// dialSandbox connects to a port on 127.0.0.1 in gVisor's network stack.
-func dialSandbox(ctx context.Context, sandbox *gvisor.Sandbox, port int) (halfCloser, error) {
+// Dial implements [workload]. It connects to 127.0.0.1 in gVisor's network stack.
+func (w sandboxWorkload) Dial(ctx context.Context, _ *netdial.Namespace, port int) (halfCloser, error) {
+	if w.unreadable != nil {
+		return nil, w.unreadable
+	}
 	dir, err := os.MkdirTemp("/run/nomad-kubelet", "forward") // only root can enter it
 	if err != nil {
 		return nil, err
@@ -51,7 +54,7 @@ func dialSandbox(ctx context.Context, sandbox *gvisor.Sandbox, port int) (halfCl
 	defer l.Close()
 	ctx, cancel := context.WithTimeout(ctx, runscTimeout)
 	defer cancel()
-	if err := errors.Join(l.SetDeadline(time.Now().Add(runscTimeout)), sandbox.Forward(ctx, socket, port)); err != nil {
+	if err := errors.Join(l.SetDeadline(time.Now().Add(runscTimeout)), w.sandbox.Forward(ctx, socket, port)); err != nil {
 		return nil, err
 	}
 	conn, err := l.Accept()
@@ -61,8 +64,8 @@ func dialSandbox(ctx context.Context, sandbox *gvisor.Sandbox, port int) (halfCl
 	return &sandboxConn{Conn: conn}, nil
 }
 
-// sandboxConn is a connection from [dialSandbox]. gVisor would drop the answer after the end of the input. So
-// CloseWrite sends nothing, and the connection ends when the pod has been silent for [drainTimeout].
+// sandboxConn is a connection from [sandboxWorkload.Dial]. gVisor would drop the answer after the end of the input.
+// So CloseWrite sends nothing, and the connection ends when the pod has been silent for [drainTimeout].
 type sandboxConn struct {
 	net.Conn
 	draining atomic.Bool
