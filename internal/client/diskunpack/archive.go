@@ -22,7 +22,7 @@ var chunk = regexp.MustCompile(`\.[0-9]{9}$`)
 // archive is what is known of an OVA or a tar archive.
 type archive struct {
 	ova  bool
-	disk string // the name of the first one
+	disk *tar.Header // the first one. Its name can be empty
 }
 
 func (a *archive) String() string {
@@ -51,17 +51,17 @@ func (u *unpacker) unpackArchive(in io.Reader, layers int) error {
 		case entries > mostEntries, h.Typeflag == tar.TypeSymlink:
 			return fmt.Errorf("is %s with links or more than %d files, like a root file system: use a disk image",
 				&a, mostEntries)
-		case disk && a.disk != "":
+		case disk && a.disk != nil:
 			return fmt.Errorf("is %s with more than one disk (%.80q and %.80q): unpack it, and use the disk that boots",
-				&a, a.disk, h.Name)
+				&a, a.disk.Name, h.Name)
 		case disk:
-			a.disk = h.Name
+			a.disk = h
 			if err := u.unpack(content, layers+1); err != nil {
 				return err
 			}
 		}
 	}
-	if a.disk == "" {
+	if a.disk == nil {
 		return fmt.Errorf("is %s without a disk: use a disk image", &a)
 	}
 	_, err := io.Copy(io.Discard, in) // the checksum of a compression is at its end
