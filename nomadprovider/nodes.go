@@ -2,7 +2,6 @@ package nomadprovider
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -16,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/hostvolumes"
@@ -139,7 +139,7 @@ func (v view) volumeNode(machines *fleet.Fleet, nomad *api.Client) hostvolumes.N
 			if v.has(c) {
 				ready := c.Ready() && c.Agent != "" && !machines.HasDiskPressure(c.ID) &&
 					c.Unready(v.of.config.Runtimes[""], v.of.config.Network) == ""
-				agent, _ := strconv.Atoi(c.Agent) // 0 if there is none
+				agent := int(agentversion.Parse(c.Agent))
 				list = append(list, hostvolumes.Client{
 					ID: c.ID, Name: c.Name, Ready: ready, CPUModel: c.Meta[vmdefinition.CPUMeta], Agent: agent,
 				})

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -18,7 +19,7 @@ const (
 	// see [Files.Containers]. A job with [LayoutVersion] has both itself, and reads Secrets from a Nomad Variable.
 	LayoutInputs = 2
 	// InputsAgent is the lowest version of the agent that can run jobs with LayoutInputs.
-	InputsAgent = 4
+	InputsAgent = agentversion.Inputs
 	// LayoutMeta is the key of the layout in a job's metadata. Jobs with [LayoutVersion] lack it.
 	LayoutMeta = "layout"
 )
@@ -29,7 +30,7 @@ func Layout(pod *corev1.Pod, node *NodeProfile) int {
 	// These settings of the docker driver need the real image and command in the job.
 	overridden := slices.ContainsFunc([]string{"image", "load", "auth", "force_pull", "entrypoint", "command", "args"},
 		func(key string) bool { return runtime.Config[key] != nil })
-	if runtime.Driver == DriverQemu || overridden || node.Agent > 0 && node.Agent < InputsAgent {
+	if runtime.Driver == DriverQemu || overridden || agentversion.Version(node.Agent).Lacks(agentversion.Inputs) {
 		return LayoutVersion
 	}
 	return LayoutInputs

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -63,7 +63,7 @@ func (b *builder) logName(c *container) string {
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
 	if b.machine != nil && b.machine.Definition >= vmdefinition.Second {
-		versions = ">= " + strconv.Itoa(vmdefinition.SecondAgent)
+		versions = ">= " + strconv.Itoa(agentversion.SecondMachine)
 	} else if b.hasInputs() || b.vmNeedsNewAgent() {
 		versions = ">= " + strconv.Itoa(InputsAgent)
 	}
@@ -87,7 +87,7 @@ func (b *builder) requireReadiness() {
 // requireCurrentClient keeps the job off the clients of earlier releases, which would ignore a part of it.
 func (b *builder) requireCurrentClient() {
 	b.constrain(api.Constraint{
-		LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: ">= " + strconv.Itoa(podmount.Protocol),
+		LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: ">= " + strconv.Itoa(agentversion.Mounts),
 	})
 }
 

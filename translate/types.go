@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/sharedvolume"
@@ -69,7 +70,7 @@ const (
 // OldestAgent is the lowest version that nomad-kubelet accepts.
 const (
 	AgentMeta   = "nomad_kubelet_agent"
-	OldestAgent = 2
+	OldestAgent = agentversion.Pods
 )
 
 // AcceleratorMeta is the key of the Nomad client metadata that tells how the client runs VMs. The value is

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -54,7 +55,7 @@ func (b *builder) vmNeedsNewAgent() bool {
 	if b.machine == nil {
 		return false
 	}
-	oldAgents := b.in.Node.Agent > 0 && b.in.Node.Agent < InputsAgent
+	oldAgents := agentversion.Version(b.in.Node.Agent).Lacks(agentversion.Inputs)
 	return !oldAgents || b.machine.Machine != vmspec.Machine{} || len(b.machine.CDs) > 0 ||
 		b.machine.Definition > vmdefinition.First
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 )
 
 // A VM gets a definition that its agent can run, and never an earlier one than its memory may have.
 func TestChoiceOfVMDefinition(t *testing.T) {
-	const old, current, shared = vmdefinition.SecondAgent - 1, vmdefinition.SecondAgent, "shared"
+	const old, current, shared = agentversion.SecondMachine - 1, agentversion.SecondMachine, "shared"
 	for name, c := range map[string]struct {
 		onStop, volume, asked string
 		oldest, newest, want  int

@@ -25,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/pidhold"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/prepull"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
@@ -188,7 +189,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+agentapi.VersionPath, func(w http.ResponseWriter, _ *http.Request) {
 		// Ignore the error: it only means that the caller has disconnected.
 		_ = json.NewEncoder(w).Encode(agentapi.Version{
-			Protocol: agentapi.MachineProtocol, Version: a.Version, Key: a.identity.Public,
+			Protocol: agentversion.Current, Version: a.Version, Key: a.identity.Public,
 		})
 	})
 	mux.HandleFunc("GET "+readiness.Path, a.serveReadiness)

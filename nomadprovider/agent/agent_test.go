@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/client"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 )
@@ -131,7 +132,7 @@ func TestVersion(t *testing.T) {
 	defer resp.Body.Close()
 	var v agentapi.Version
 	m.must(json.NewDecoder(resp.Body).Decode(&v))
-	if v.Protocol != agentapi.MachineProtocol || v.Version != "v1" {
+	if v.Protocol != agentversion.Current || v.Version != "v1" {
 		t.Errorf("%+v", v)
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -65,8 +65,8 @@ type Stamp struct {
 	Refresh time.Time `json:"refresh,omitzero"`
 }
 
-// MachineProtocol is the version of this API that today's agent has. It runs VMs of the second definition.
-const MachineProtocol = vmdefinition.SecondAgent
+// MachineProtocol is the version of this API that runs VMs of the second definition.
+const MachineProtocol = agentversion.SecondMachine
 
 // VM describes a virtual machine, without its disks.
 type VM struct {

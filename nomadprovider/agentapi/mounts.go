@@ -1,9 +1,9 @@
 package agentapi
 
-import "github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+import "github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 
 // MountsProtocol is the version of this API that adds the following paths to [InputsProtocol].
-const MountsProtocol = podmount.Protocol
+const MountsProtocol = agentversion.Mounts
 
 const (
 	// MountsPath takes a PUT of the podmount.Request of an allocation, and answers before the volumes are ready. A DELETE

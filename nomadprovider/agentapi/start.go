@@ -1,9 +1,13 @@
 package agentapi
 
-import "time"
+import (
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
+)
 
 // InputsProtocol is the version of this API that adds [Entry.Container] to [Protocol].
-const InputsProtocol = 4
+const InputsProtocol = agentversion.Inputs
 
 // Start is how far the agent has prepared the next start of a container whose job has translate.LayoutInputs. It
 // changes only when the container's turn has come.

@@ -27,6 +27,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
@@ -114,7 +116,7 @@ func TestAgents(t *testing.T) {
 		}
 	}
 	nomadtest.Eventually(t, 60*time.Second, "the client has the agent's version",
-		marked(strconv.Itoa(agentapi.MachineProtocol)))
+		marked(strconv.Itoa(agentversion.Current)))
 	client := clients.List()[0].ID
 
 	// Create a log for the agent to read.
@@ -209,15 +211,31 @@ func TestForwardedQuery(t *testing.T) {
 	}
 }
 
-// An agent of the previous protocol has no route for deadlines, so nomad-kubelet must not call it.
+// nomad-kubelet calls a route from the first release on that has it. A 404 of such an agent is an error.
 func TestPreviousProtocol(t *testing.T) {
 	srv := httptest.NewServer(http.NotFoundHandler())
 	defer srv.Close()
-	a := New(nil, config.Nomad{}, nil, hclog.NewNullLogger())
-	for protocol, calls := range map[int]bool{2: false, agentapi.InputsProtocol: true} {
+	a, ctx, pod := New(nil, config.Nomad{}, nil, hclog.NewNullLogger()), t.Context(), Pod{Client: "c"}
+	errorOf := func(_ any, err error) error { return err }
+	for protocol := 2; protocol <= agentversion.Current; protocol++ {
 		a.connections["c"] = &connection{http: clientOf(srv), version: agentapi.Version{Protocol: protocol}}
-		if err := a.SetDeadline(t.Context(), Pod{Client: "c"}, podtime.Deadline{}); (err != nil) != calls {
-			t.Errorf("protocol %d: got error %v", protocol, err)
+		for since, results := range map[int][]error{
+			3: {a.SetDeadline(ctx, pod, podtime.Deadline{})},
+			4: {errorOf(a.Disks(ctx, "c", false)), a.SetExitCode(ctx, "c", agentapi.ExitCode{})},
+			5: {
+				a.Unmount(ctx, "c", ""), errorOf(a.MeasureClaims(ctx, "c", agentapi.ClaimsRequest{})),
+				errorOf(a.RemoveImages(ctx, "c", agentapi.FileSystem{})),
+			},
+			6: {a.KillStray(ctx, "c", ""), a.KeepReservation(ctx, pod, heldclaims.Record{})},
+		} {
+			for i, err := range results {
+				if (err != nil) != (protocol >= since) {
+					t.Errorf("protocol %d, call %d of protocol %d: got error %v", protocol, i, since, err)
+				}
+			}
+		}
+		if err := a.MakeSizedVolume(ctx, "c", "v", 1); strings.Contains(err.Error(), "too old") != (protocol < 5) {
+			t.Errorf("protocol %d, a volume with a size: got error %v", protocol, err)
 		}
 	}
 }

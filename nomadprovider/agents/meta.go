@@ -40,7 +40,7 @@ func (a *Agents) followReadiness(ctx context.Context, client string, c *connecti
 	defer time.AfterFunc(3*connectTimeout, func() { _ = c.close() }).Stop()
 	body, err := c.do(ctx, http.MethodGet, readiness.Path, url.Values{readiness.ClientParam: {client}}, nil)
 	if answer, ok := errors.AsType[*Error](err); ok && answer.Status == http.StatusNotFound {
-		return nil // an older agent
+		return nil // an older agent. Version 6 exists with and without this route
 	} else if err != nil {
 		return err
 	}

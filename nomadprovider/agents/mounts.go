@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -28,7 +29,7 @@ func (a *Agents) Unmount(ctx context.Context, client string, pod types.UID) erro
 	if c == nil {
 		return errUnreachable(client)
 	}
-	if c.version.Protocol < agentapi.MountsProtocol {
+	if !c.has(agentversion.Mounts) {
 		return nil
 	}
 	return a.discard(c.do(ctx, http.MethodDelete, agentapi.MountsPath, url.Values{agentapi.UIDParam: {string(pod)}}, nil))
@@ -42,7 +43,7 @@ func (a *Agents) followDrivers(ctx context.Context, c *connection) {
 		defer a.mu.Unlock()
 		a.notifyLocked()
 	}
-	if c.version.Protocol < agentapi.MountsProtocol {
+	if !c.has(agentversion.Mounts) {
 		set("")
 		return
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -106,7 +107,8 @@ func (a *Agents) Usage(
 // if the agent is too old to report them.
 func (a *Agents) Disks(ctx context.Context, client string, containers bool) (disks agentapi.Disks, err error) {
 	q := url.Values{agentapi.ContainersParam: {strconv.FormatBool(containers)}}
-	return decodeIfServed[agentapi.Disks](a.do(ctx, client, http.MethodGet, agentapi.DisksPath, q, nil))
+	return decodeIfServed[agentapi.Disks](
+		a.doIf(ctx, client, agentversion.Disks, http.MethodGet, agentapi.DisksPath, q, nil))
 }
 
 // MeasureClaims returns the usage of claims, by directory. The result is empty if the agent is too old.
@@ -115,23 +117,21 @@ func (a *Agents) MeasureClaims(
 ) (map[string]agentapi.ClaimUsage, error) {
 	body, _ := json.Marshal(r) // the type always marshals
 	return decodeIfServed[map[string]agentapi.ClaimUsage](
-		a.do(ctx, client, http.MethodPost, agentapi.ClaimsPath, nil, bytes.NewReader(body)))
+		a.doIf(ctx, client, agentversion.ClaimUsage, http.MethodPost, agentapi.ClaimsPath, nil, bytes.NewReader(body)))
 }
 
 // RemoveImages deletes the unused images that the agent has fetched to a file system, and returns their number. That is
 // 0 if the agent is too old.
 func (a *Agents) RemoveImages(ctx context.Context, client string, on agentapi.FileSystem) (int, error) {
 	body, _ := json.Marshal(on) // the type always marshals
-	return decodeIfServed[int](a.do(ctx, client, http.MethodPost, agentapi.RemoveImagesPath, nil, bytes.NewReader(body)))
+	return decodeIfServed[int](
+		a.doIf(ctx, client, agentversion.ImageRemoval, http.MethodPost, agentapi.RemoveImagesPath, nil, bytes.NewReader(body)))
 }
 
-// decodeIfServed decodes an answer. It returns the zero value if the agent does not know the path.
+// decodeIfServed decodes the result of [Agents.doIf]. It returns the zero value if the agent is too old.
 func decodeIfServed[T any](body io.ReadCloser, err error) (answer T, _ error) {
-	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusNotFound {
-		return answer, nil
-	}
 	if err != nil {
-		return answer, err
+		return answer, unlessOld(err)
 	}
 	defer body.Close()
 	err = json.NewDecoder(body).Decode(&answer)
@@ -168,11 +168,8 @@ func (a *Agents) SetExitCode(ctx context.Context, client string, code agentapi.E
 	if err := errors.Join(err, a.connected(client)); err != nil {
 		return err
 	}
-	err = a.discard(a.do(ctx, client, http.MethodPut, agentapi.ExitPath, nil, bytes.NewReader(body)))
-	if answer, ok := errors.AsType[*Error](err); ok && answer.Status == http.StatusNotFound {
-		return nil
-	}
-	return err
+	return unlessOld(a.discard(
+		a.doIf(ctx, client, agentversion.ExitCodes, http.MethodPut, agentapi.ExitPath, nil, bytes.NewReader(body))))
 }
 
 // Stop asks the agent to stop the containers of a pod in order, and to kill those that still run at the deadline. The
@@ -207,7 +204,7 @@ func (a *Agents) SetDeadline(ctx context.Context, p Pod, deadline podtime.Deadli
 	if c == nil {
 		return errUnreachable(p.Client)
 	}
-	if c.version.Protocol < 3 {
+	if !c.has(agentversion.Deadlines) {
 		return nil
 	}
 	body, err := json.Marshal(deadline)
@@ -230,11 +227,8 @@ func (a *Agents) KillStray(ctx context.Context, client, container string) error 
 	if err := a.connected(client); err != nil {
 		return err
 	}
-	err := a.discard(a.do(ctx, client, http.MethodPost, agentapi.StrayPath, agentapi.ContainerQuery(container), nil))
-	if answer, ok := errors.AsType[*Error](err); ok && answer.Status == http.StatusNotFound {
-		return nil
-	}
-	return err
+	return unlessOld(a.discard(
+		a.doIf(ctx, client, agentversion.Strays, http.MethodPost, agentapi.StrayPath, agentapi.ContainerQuery(container), nil)))
 }
 
 // Exec forwards a kubectl exec request to the agent.

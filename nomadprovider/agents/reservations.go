@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -67,9 +68,6 @@ func (a *Agents) KeepReservation(ctx context.Context, p Pod, r heldclaims.Record
 	if err := errors.Join(err, a.connected(p.Client)); err != nil {
 		return err
 	}
-	err = a.discard(a.do(ctx, p.Client, http.MethodPut, heldclaims.Path, p.query(), bytes.NewReader(body)))
-	if answer, ok := errors.AsType[*Error](err); ok && answer.Status == http.StatusNotFound {
-		return nil
-	}
-	return err
+	return unlessOld(a.discard(
+		a.doIf(ctx, p.Client, agentversion.Reservations, http.MethodPut, heldclaims.Path, p.query(), bytes.NewReader(body))))
 }

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -31,9 +32,9 @@ func (a *Agents) DeleteSizedVolume(ctx context.Context, client, name string) err
 
 func (a *Agents) sized(ctx context.Context, method, client, name string, size int64) error {
 	q := url.Values{agentapi.VolumeParam: {name}, agentapi.SizeParam: {strconv.FormatInt(size, 10)}}
-	err := a.discard(a.do(ctx, client, method, agentapi.SizedPath, q, nil))
-	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusNotFound {
-		return &Error{e.Status, "its agent is too old for volumes with an enforced size: upgrade the client"}
+	err := a.discard(a.doIf(ctx, client, agentversion.SizedVolumes, method, agentapi.SizedPath, q, nil))
+	if errors.Is(err, errOld) {
+		return &Error{http.StatusNotFound, "its agent is too old for volumes with an enforced size: upgrade the client"}
 	}
 	return err
 }

@@ -3,12 +3,12 @@ package doctor
 import (
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -142,11 +142,11 @@ func podRuntime(r *report.Report, where, runtimes string) {
 func podAgent(r *report.Report, where, version string) {
 	const what = checkAgent
 	const breaks = "this client gets no pods"
-	switch n, err := strconv.Atoi(version); {
-	case err != nil:
+	switch v := agentversion.Parse(version); {
+	case v == 0:
 		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "not connected", Breaks: breaks,
 			Remedy: "run nomad-kubelet nomad-setup, and install the Helm chart (docs/install/gitops.md)"})
-	case n < translate.OldestAgent:
+	case !v.Has(agentversion.Pods):
 		r.Add(report.Check{Where: where, What: what, Result: report.Fail, Found: "version " + version + " is too old",
 			Breaks: breaks, Remedy: "upgrade the client with nomad-kubelet client-setup (docs/install/clients.md)"})
 	default:

@@ -2,13 +2,13 @@ package node
 
 import (
 	"cmp"
-	"strconv"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -70,7 +70,7 @@ func features(clients []nomadclients.ClientInfo, pool string, datacenters []stri
 		if s.members == 1 {
 			s.sample = c
 		}
-		agent, _ := strconv.Atoi(c.Agent) // 0 if there is none
+		agent := int(agentversion.Parse(c.Agent))
 		s.newestAgent = max(s.newestAgent, agent)
 		if !c.Ready() {
 			continue

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 )
 
 // The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
@@ -22,8 +21,7 @@ const restartPatience = 5 * time.Second
 // oldAgent reports whether the agent of a placed pod is known to be from a release that restarts nothing in place.
 func (c *Controller) oldAgent(p *pass) bool {
 	client, _ := c.Fleet.Client(p.alloc.NodeID)
-	version, err := strconv.Atoi(client.Agent)
-	return err == nil && version <= agentapi.InputsProtocol
+	return agentversion.Parse(client.Agent).Lacks(agentversion.RestartInPlace)
 }
 
 // repeatOf is [podview.View.Repeat] for a pod that goes on.

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -149,7 +150,7 @@ func TestChangesGainNothing(t *testing.T) {
 				func() { pod.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}} },
 				func() { in.Node.MHzPerCore, in.Node.MemoryOversubscription = 3333, !in.Node.MemoryOversubscription },
 				func() { in.Node.HostAccess = translate.HostAccess{} },
-				func() { in.Node.Agent = vmdefinition.SecondAgent - 1 },
+				func() { in.Node.Agent = agentversion.SecondMachine - 1 },
 				func() { in.Node.Runtimes, in.Node.Network = nil, translate.NetworkHost },
 			} {
 				if random.IntN(3) == 0 {

@@ -10,9 +10,6 @@ import (
 	"strings"
 )
 
-// Protocol is the lowest version of the agent that takes a [Request].
-const Protocol = 5
-
 // Meta is the key of the Nomad client metadata that lists the drivers that work on the client, separated by commas.
 const Meta = "nomad_kubelet_mounts"
 

@@ -9,7 +9,11 @@
 // version. TestVMDefinitions and TestFingerprintOfDefinitions have the results of each version.
 package vmdefinition
 
-import "strconv"
+import (
+	"strconv"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
+)
 
 const (
 	// First is also the version of a volume or a saved memory that names none.
@@ -17,8 +21,6 @@ const (
 	// Second has all that [First] has, and further arguments: from [RandomSource] up to the option -sandbox. They only
 	// add devices, in PCI slots behind the others. qemu leaves a device alone that a saved memory does not have.
 	Second = 2
-	// SecondAgent is the lowest version of the agent that can run [Second].
-	SecondAgent = 6
 	// Latest is the version for new volumes, and for VMs that are not suspended.
 	Latest = Second
 	// RandomSource is the first device that [Second] adds.
@@ -48,7 +50,7 @@ func Of(attributes map[string]string) int {
 
 // For returns the latest version that an agent can run. 0 means that the version of the agent is unknown.
 func For(agent int) int {
-	if agent > 0 && agent < SecondAgent {
+	if agentversion.Version(agent).Lacks(agentversion.SecondMachine) {
 		return First
 	}
 	return Latest

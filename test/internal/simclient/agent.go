@@ -10,7 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -33,12 +35,15 @@ func newAgent() (*agent, error) {
 	a := &agent{runs: map[string]*agentapi.Run{}, changed: make(chan struct{})}
 	empty := agentapi.Space{Total: 1 << 40, Available: 1 << 40}
 	for path, answer := range map[string]any{
-		agentapi.VersionPath: agentapi.Version{Protocol: agentapi.MachineProtocol, Key: identity.Public},
+		agentapi.VersionPath: agentapi.Version{Protocol: agentversion.Current, Key: identity.Public},
 		agentapi.DisksPath:   agentapi.Disks{FileSystems: []agentapi.FileSystem{{Path: "/", Bytes: empty, Inodes: empty}}},
 	} {
 		a.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(answer) })
 	}
 	a.HandleFunc(agentapi.DriversPath, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	for _, path := range []string{agentapi.ExitPath, agentapi.StrayPath, heldclaims.Path} {
+		a.HandleFunc(path, func(http.ResponseWriter, *http.Request) {})
+	}
 	a.HandleFunc(agentapi.RunsPath, a.report)
 	a.HandleFunc(agentapi.VolumesPath, a.start)
 	a.HandleFunc(agentapi.StopPath, a.stop)

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -69,7 +70,7 @@ func (c *client) node(name string) fields {
 	return fields{
 		"ID": c.id, "SecretID": c.secret, "Name": name, "Datacenter": Datacenter, "NodePool": api.NodePoolDefault,
 		"Status": api.NodeStatusInit, "Drivers": fields{"docker": healthy, "raw_exec": healthy},
-		"Meta": fields{translate.AgentMeta: strconv.Itoa(agentapi.MachineProtocol)},
+		"Meta": fields{translate.AgentMeta: strconv.Itoa(agentversion.Current)},
 		"Attributes": fields{
 			"nomad.version": "1.6.3", "kernel.name": "linux", "cpu.arch": "amd64", "driver.docker.volumes.enabled": "true",
 			"driver.docker.runtimes": "nomad-kubelet", "unique.network.ip-address": "127.0.0.1",
