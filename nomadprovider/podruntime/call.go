@@ -31,14 +31,12 @@ type call struct {
 	pidFile string
 	// next is the name of the underlying runtime: runc, or nvidia-container-runtime for a container with GPUs.
 	next string
-	// runsc is the path of gVisor's runtime. If it is set, it replaces next.
-	runsc string
+	// isolation can replace next by its own runtime.
+	isolation isolation
 	// root is the state directory of the underlying runtime.
 	root string
 	// disconnected is true if the pod's sandbox had no address at the beginning of create.
 	disconnected bool
-	// connected waits until the network of a container in gVisor is ready. It is nil if there is nothing to wait for.
-	connected func() error
 	// unlockClaims undoes [call.lockClaims]. It is nil before that.
 	unlockClaims func()
 }
@@ -52,7 +50,11 @@ var flags = map[string]bool{
 
 func parse(args []string) *call {
 	runsc, args := gvisor.CutFlag(args)
-	c := &call{args: args, next: "runc", runsc: runsc}
+	c := &call{args: args, next: "runc"}
+	c.isolation = inRunc{c}
+	if runsc != "" {
+		c.isolation = &inGVisor{call: c, runsc: runsc}
+	}
 	for i := 0; i < len(args); i++ {
 		name, value, joined := strings.Cut(args[i], "=")
 		if !strings.HasPrefix(name, "-") {
@@ -115,7 +117,7 @@ func Run(args []string) error {
 	case "create":
 		err = c.create()
 	case "exec":
-		c.trackCommand()
+		c.isolation.prepareExec()
 		err = c.exec()
 	case "start":
 		err = c.start()
@@ -132,7 +134,7 @@ func Run(args []string) error {
 
 // execNext replaces this process with the underlying runtime (c.next, usually runc). It returns only if that fails.
 func (c *call) execNext() error {
-	path, args, err := c.underlying()
+	path, args, err := c.isolation.underlying()
 	if err != nil {
 		return err
 	}
@@ -173,7 +175,7 @@ func (c *call) write(level string, message error) error {
 
 // runNext runs runc, or NVIDIA's wrapper of runc, as a child process. On failure, it returns runc's error.
 func (c *call) runNext() error {
-	path, args, err := c.underlying()
+	path, args, err := c.isolation.underlying()
 	if err != nil {
 		return err
 	}

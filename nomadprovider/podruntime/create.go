@@ -185,9 +185,7 @@ func (c *call) createProgram(d draft) error {
 	}
 	meta.Address = pod.address
 	root := c.rootOf(spec)
-	if err := errors.Join(
-		edit(process, want, pod.address, true), setGroups(process, want, root.Path), c.maskPaths(spec),
-	); err != nil {
+	if err := errors.Join(edit(process, want, pod.address, true), setGroups(process, want, root.Path)); err != nil {
 		return err
 	}
 	if in := d.inputs; in != nil {
@@ -220,10 +218,8 @@ func (c *call) createProgram(d draft) error {
 			return fmt.Errorf("create the container's standard input: %w", err)
 		}
 	}
-	if c.runsc == "" { // a container in gVisor has another namespace
-		if err := pod.setUpIPv6(podAllocation(cmp.Or(logs.Allocation, c.bundle), want)); err != nil {
-			return fmt.Errorf("set up IPv6 in the pod's network namespace: %w", err)
-		}
+	if err := c.isolation.prepare(d, pod); err != nil {
+		return err
 	}
 	if mounts, err = c.mounts(mounts, want, pod, logs.Allocation, root); err != nil {
 		return err
@@ -233,12 +229,7 @@ func (c *call) createProgram(d draft) error {
 	); err != nil {
 		return err
 	}
-	if c.runsc == "" {
-		if err := d.host.setScopeProperties(spec, d.mounts, c.hasOOMPolicy); err != nil {
-			return err
-		}
-	}
-	if err := c.enclose(spec, pod, want); err != nil {
+	if err := c.isolation.enclose(d, pod); err != nil {
 		return err
 	}
 	if err := spec.write(filepath.Join(c.bundle, specFile)); err != nil {
@@ -247,7 +238,7 @@ func (c *call) createProgram(d draft) error {
 	if err := c.runNext(); err != nil && (c.replaceFailed(spec, process, meta.Message, err) != nil || c.runNext() != nil) {
 		return err // the first error is more useful
 	}
-	if err := c.completeSandbox(meta.Name); err != nil {
+	if err := c.isolation.created(meta.Name); err != nil {
 		return err
 	}
 	meta.PIDFile, meta.Log, meta.OOMCounter = c.pidFile, c.beginLog(want.Log, logs), c.oomCounter()

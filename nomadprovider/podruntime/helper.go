@@ -19,14 +19,6 @@ const (
 	nobody        = 65534
 )
 
-// What a helper needs together with its runtime. gVisor has several processes, and threads for each CPU.
-const (
-	runcMemory     = 32 << 20
-	runcProcesses  = 64
-	runscMemory    = 128 << 20
-	runscProcesses = 1024
-)
-
 // keep removes all other fields, including those that a later Docker adds.
 func (o object) keep(fields ...string) {
 	maps.DeleteFunc(o, func(key string, _ json.RawMessage) bool { return !slices.Contains(fields, key) })
@@ -54,10 +46,7 @@ func (c *call) becomeHelper(spec, process object, files []mount, args ...string)
 	process.keep("terminal", "consoleSize", "oomScoreAdj", "apparmorProfile", "selinuxLabel")
 	linux.keep("cgroupsPath", "resources", "seccomp", "maskedPaths", "readonlyPaths", "mountLabel", "uidMappings",
 		"gidMappings")
-	memory, processes := int64(runcMemory), int64(runcProcesses)
-	if c.runsc != "" {
-		memory, processes = runscMemory, runscProcesses
-	}
+	memory, processes := c.isolation.helperNeeds()
 	c.next = "runc" // no GPU
 	if err := errors.Join(
 		process.set("args", append([]string{helperProgram}, args...)), process.set("cwd", "/"),

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
@@ -129,8 +128,8 @@ func (c *call) recordEnd() {
 	if err == nil && n.Log != "" {
 		err = podlogs.End(n.Log)
 	}
-	if c.runsc != "" && n.Name != "" {
-		c.warn(gvisor.Forget(podruns.Allocation(n.Name), c.id))
+	if n.Name != "" {
+		c.warn(c.isolation.forget(n.Name))
 	}
 	text, messageErr := readMessage(n.Message)
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {

@@ -22,12 +22,12 @@ func (c *call) rootOf(spec object) (root rootFS) {
 }
 
 // maskPaths hides the kernel's files that a kubelet hides, and an older Docker does not. A privileged container has no
-// masks, and gVisor has its own /proc and /sys.
-func (c *call) maskPaths(spec object) error {
+// masks.
+func maskPaths(spec object) error {
 	linux := object{}
 	var masked []string
 	err := errors.Join(spec.get("linux", &linux), linux.get("maskedPaths", &masked))
-	if err != nil || len(masked) == 0 || c.runsc != "" {
+	if err != nil || len(masked) == 0 {
 		return err
 	}
 	more, _ := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/thermal_throttle") // the pattern is valid

@@ -21,10 +21,16 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// This file has what differs if a container runs in gVisor. runsc then replaces runc in all calls, even for a sleeper.
+// inGVisor is the [isolation] of a sandbox. runsc replaces runc in all calls, even for a sleeper.
 //
 // gVisor's network stack takes the addresses away from the devices in its network namespace. So it must not join the
 // pod's namespace. Each container gets a new one, which package vmnet connects to the pod's, like the guest of a VM.
+type inGVisor struct {
+	*call
+	runsc string // its path
+	// connected waits until the container's network is ready. It is nil if there is nothing to wait for.
+	connected func() error
+}
 
 // runscFlags precede the arguments of each call. Without an overlay, a container writes to Docker's layer, where the
 // agent measures its disk usage.
@@ -33,17 +39,25 @@ var runscFlags = []string{"--network=sandbox", "--overlay2=none"}
 // agentProgram is in the directory of this program.
 const agentProgram = "nomad-kubelet-agent"
 
-// underlying returns the path and the arguments of the runtime that does the work.
-func (c *call) underlying() (path string, args []string, err error) {
-	if c.runsc == "" {
-		path, err = find(c.next)
-		return path, c.args, err
-	}
+func (c *inGVisor) underlying() (path string, args []string, err error) {
 	if _, err := os.Stat(c.runsc); err != nil {
 		return "", nil, fmt.Errorf("%s is missing: %s", c.runsc, gvisor.Install)
 	}
 	return c.runsc, slices.Concat(runscFlags, c.args), nil
 }
+
+// runsc copies the specification into its state directory. If that is on a disk, the container gets [memoryState].
+func (c *inGVisor) keepStateInMemory() error {
+	if inMemory(c.root) {
+		return nil
+	}
+	err := errors.Join(os.MkdirAll(memoryState, 0o700), os.Symlink(memoryState, filepath.Join(c.bundle, stateLink)))
+	c.findState()
+	return err
+}
+
+// gVisor has its own /proc and /sys, and another network namespace.
+func (*inGVisor) prepare(draft, *pod) error { return nil }
 
 // isolate makes a container join no namespace, except the network namespace at the given path. If the path is empty,
 // the container has no network.
@@ -63,11 +77,9 @@ func isolate(spec object, network string) error {
 }
 
 // enclose gives a container in gVisor its own network namespace. It connects the namespace in the background, because
-// runsc needs the devices only for the start. It does nothing for runc.
-func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error {
-	if c.runsc == "" {
-		return nil
-	}
+// runsc needs the devices only for the start.
+func (c *inGVisor) enclose(d draft, pod *pod) error {
+	spec := d.spec
 	if _, _, err := c.underlying(); err != nil {
 		return err
 	}
@@ -84,7 +96,7 @@ func (c *call) enclose(spec object, pod *pod, want *runtimespec.Container) error
 	if err != nil {
 		return fmt.Errorf("create the sandbox's network namespace: %w", err)
 	}
-	if err := isolate(spec, network); err != nil || want.Offline {
+	if err := isolate(spec, network); err != nil || d.want.Offline {
 		return err
 	}
 	self, err := os.Executable()
@@ -182,13 +194,13 @@ func newNetwork() (path string, err error) {
 	return path, err
 }
 
-// completeSandbox follows `runsc create`. It waits for the connection that [call.enclose] has begun, and tells the agent
+// created follows `runsc create`. It waits for the connection that [inGVisor.enclose] has begun, and tells the agent
 // where the sandbox is. After an error, it deletes the sandbox, so that a sleeper can get its ID.
-func (c *call) completeSandbox(name string) (err error) {
+func (c *inGVisor) created(name string) (err error) {
 	if c.connected != nil {
 		err = c.connected()
 	}
-	if err == nil && c.runsc != "" && name != "" {
+	if err == nil && name != "" {
 		s := gvisor.Sandbox{Runsc: c.runsc, Root: c.root, ID: c.id, Bundle: filepath.Dir(c.log)}
 		err = s.Store(podruns.Allocation(name))
 	}
@@ -199,12 +211,12 @@ func (c *call) completeSandbox(name string) (err error) {
 	return errors.Join(err, exec.Command(c.runsc, args...).Run())
 }
 
-// trackCommand makes `runsc exec` write down the ID that the new process has inside the sandbox. The agent needs it for
-// [gvisor.Sandbox.Signal]. trackCommand also deletes these files for commands that have ended.
-func (c *call) trackCommand() {
+// prepareExec makes `runsc exec` write down the ID that the new process has inside the sandbox. The agent needs it for
+// [gvisor.Sandbox.Signal]. prepareExec also deletes these files for commands that have ended.
+func (c *inGVisor) prepareExec() {
 	const suffix = ".pid" // containerd names the PID file after the command, and deletes it at the end
 	name, ok := strings.CutSuffix(c.pidFile, suffix)
-	if c.runsc == "" || !ok {
+	if !ok {
 		return
 	}
 	c.args = slices.Insert(c.args, slices.Index(c.args, c.command)+1, "--internal-pid-file", name+gvisor.CommandSuffix)
@@ -218,3 +230,17 @@ func (c *call) trackCommand() {
 		}
 	}
 }
+
+func (c *inGVisor) forget(name string) error { return gvisor.Forget(podruns.Allocation(name), c.id) }
+
+// gVisor has several processes, and threads for each CPU.
+func (*inGVisor) helperNeeds() (memory, processes int64) { return 128 << 20, 1024 }
+
+// The client cannot see the processes in gVisor, so the sleeper writes to a file in the bundle.
+func (c *inGVisor) sleeperMounts() ([]mount, error) {
+	file := filepath.Join(c.bundle, sleeperName)
+	err := errors.Join(os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666))
+	return []mount{bind(file, runtimespec.StagingDir+sleeperName, false)}, err
+}
+
+func (c *inGVisor) sleeperSign(string) string { return filepath.Join(filepath.Dir(c.log), sleeperName) }

@@ -15,16 +15,12 @@ import (
 // A specification with a container's environment has the values of Secrets. This file keeps all copies off the disk.
 
 // keepInMemory replaces the container's specification by a link to a file in memory.
-//
-// runsc copies the specification into its state directory. If that is on a disk, the container gets [memoryState].
 func (c *call) keepInMemory(file string) error {
 	spec := filepath.Join(c.bundle, specFile)
-	if err := errors.Join(os.Remove(spec), os.Symlink(file, spec)); err != nil || c.runsc == "" || inMemory(c.root) {
+	if err := errors.Join(os.Remove(spec), os.Symlink(file, spec)); err != nil {
 		return err
 	}
-	err := errors.Join(os.MkdirAll(memoryState, 0o700), os.Symlink(memoryState, filepath.Join(c.bundle, stateLink)))
-	c.findState()
-	return err
+	return c.isolation.keepStateInMemory()
 }
 
 const (
@@ -33,7 +29,7 @@ const (
 	stateLink = "pod-state"
 )
 
-// findState applies the choice of [call.keepInMemory] to the arguments.
+// findState applies the choice of [inGVisor.keepStateInMemory] to the arguments.
 func (c *call) findState() {
 	if dir, err := os.Readlink(filepath.Join(filepath.Dir(c.log), stateLink)); err == nil {
 		c.replacePath(&c.root, dir)

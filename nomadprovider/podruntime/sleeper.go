@@ -3,8 +3,6 @@ package podruntime
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -44,13 +42,9 @@ func (c *call) createSleeper(name string, spec, process object, p permission) er
 	if !p.at.IsZero() {
 		until = strconv.FormatInt(p.at.Add(-restartTime).UnixMilli(), 10)
 	}
-	var mounts []mount
-	if c.runsc != "" {
-		file := filepath.Join(c.bundle, sleeperName) // see awaitSleeper
-		if err := errors.Join(os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666)); err != nil {
-			return err
-		}
-		mounts = append(mounts, bind(file, runtimespec.StagingDir+sleeperName, false))
+	mounts, err := c.isolation.sleeperMounts()
+	if err != nil {
+		return err
 	}
 	return errors.Join(c.becomeHelper(spec, process, mounts, waitCommand, until),
 		c.writeMetadata(metadata{Name: name, Sleeper: true, PIDFile: c.pidFile}))

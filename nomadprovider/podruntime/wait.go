@@ -6,7 +6,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -162,11 +161,7 @@ const sleeperName = "sleeper"
 // awaitSleeper waits a moment until the sleeper handles signals. Until then, it would miss Nomad's stop signal, and
 // delay the deletion of its pod for the whole grace period.
 func (c *call) awaitSleeper(pidFile string) {
-	pid, _ := os.ReadFile(pidFile) // after an error, there is nothing to wait for
-	file := "/proc/" + strings.TrimSpace(string(pid)) + "/comm"
-	if c.runsc != "" {
-		file = filepath.Join(filepath.Dir(c.log), sleeperName) // the client cannot see the processes in gVisor
-	}
+	file := c.isolation.sleeperSign(pidFile)
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		name, err := os.ReadFile(file)
 		if err != nil || string(name) == sleeperName+"\n" {
