@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -55,12 +56,9 @@ func unmount(selected func(point string) bool) (n int, err error) {
 }
 
 func mountPoints(selected func(point string) bool) (points []string, err error) {
-	data, err := os.ReadFile("/proc/self/mountinfo")
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(data)) {
-		if f := strings.Split(line, " "); len(f) > 4 && selected(unescape.Replace(f[4])) {
-			points = append(points, unescape.Replace(f[4]))
-		}
+	mounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) { return !selected(m.Mountpoint), false })
+	for _, m := range mounts {
+		points = append(points, m.Mountpoint)
 	}
 	return points, err
 }

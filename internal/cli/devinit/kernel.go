@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
@@ -20,17 +21,15 @@ const cgroupRoot = "/sys/fs/cgroup"
 
 // delegateCgroups lets Docker and Nomad create cgroups. The container's cgroup namespace keeps them below its own.
 func delegateCgroups() error {
-	mounts, err := os.ReadFile("/proc/self/mounts")
+	mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("cgroup", "cgroup2"))
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); len(f) > 2 && (f[2] == "cgroup" || f[2] == "cgroup2") {
-			// With MS_BIND, only this mount changes, and not the options of the machine's file system.
-			const flags = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
-			if err := unix.Mount("", f[1], "", flags, ""); err != nil {
-				return fmt.Errorf("make %s writable: %w", f[1], err)
-			}
+	for _, m := range mounts {
+		// With MS_BIND, only this mount changes, and not the options of the machine's file system.
+		const flags = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+		if err := unix.Mount("", m.Mountpoint, "", flags, ""); err != nil {
+			return fmt.Errorf("make %s writable: %w", m.Mountpoint, err)
 		}
 	}
 	controllers, err := os.ReadFile(cgroupRoot + "/cgroup.controllers")
