@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/podprobe"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/prove"
 )
 
@@ -144,7 +144,7 @@ func TestEachProbeFails(t *testing.T) {
 		switch f, hit := faults[name]; {
 		case hit && (c.Result != report.Fail || !strings.Contains(c.Found, f.want) || c.Breaks == ""):
 			t.Errorf("%s: got %+v, want a failure with %q", name, c, f.want)
-		case !hit && !slices.Contains(install.ProbeNames(), name):
+		case !hit && !slices.Contains(podprobe.Names(), name):
 			t.Errorf("%s has no fault", name)
 		case !hit && c.Result != report.OK:
 			t.Errorf("%s: got %+v, want ok", name, c)

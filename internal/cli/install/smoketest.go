@@ -33,7 +33,7 @@ type Test struct {
 	Timeout time.Duration
 	// Node is the only virtual node to test. If it is empty, all are tested.
 	Node string
-	// Thorough also runs the [probes], and tests all nodes at the same time.
+	// Thorough also runs [podprobe.All], and tests all nodes at the same time.
 	Thorough bool
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/podprobe"
 )
 
 // image is in the Docker of each client of a development cluster.
@@ -139,7 +140,7 @@ func (l *lab) runProbes(ctx context.Context) ([]report.Check, error) {
 
 // runThorough adds the results of the thorough test to found. It returns the other steps of that test that have failed.
 func (l *lab) runThorough(ctx context.Context, found map[string]report.Check) (failed []report.Check) {
-	names := install.ProbeNames()
+	names := podprobe.Names()
 	if !slices.ContainsFunc(names, l.wants) {
 		return nil
 	}

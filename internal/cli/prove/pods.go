@@ -18,7 +18,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/podprobe"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -71,7 +71,7 @@ func (p *pod) await(ctx context.Context, check func() error) error {
 			return nil
 		}
 		_, ends := errors.AsType[hopeless](err)
-		err = fmt.Errorf("%v%s", err, install.DescribePod(ctx, p.t.kube.CoreV1(), now))
+		err = fmt.Errorf("%v%s", err, podprobe.Describe(ctx, p.t.kube.CoreV1(), now))
 		if ends || now.Status.Phase == corev1.PodFailed || now.DeletionTimestamp != nil {
 			return hopeless{err}
 		}
@@ -98,7 +98,7 @@ func (p *pod) awaitGone(ctx context.Context) error {
 	return await(ctx, func() error {
 		now, err := p.t.pods().Get(ctx, p.Name, metav1.GetOptions{})
 		if err == nil {
-			return fmt.Errorf("want the deletion of the pod %s%s", p.Name, install.DescribePod(ctx, p.t.kube.CoreV1(), now))
+			return fmt.Errorf("want the deletion of the pod %s%s", p.Name, podprobe.Describe(ctx, p.t.kube.CoreV1(), now))
 		} else if apierrors.IsNotFound(err) {
 			return nil
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/podprobe"
 )
 
 // probe tries one behaviour on one client. test/prove has a fault for each, which makes it fail.
@@ -76,7 +76,7 @@ func sections() []section {
 		return all
 	}
 	return []section{
-		{wherePods, install.ProbeNames()},
+		{wherePods, podprobe.Names()},
 		{"jobs of Nomad", names(jobProbes)},
 		{"restarts, drains and VMs", names(slices.Concat(disruptions...))},
 	}

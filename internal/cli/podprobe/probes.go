@@ -1,4 +1,4 @@
-package install
+package podprobe
 
 import (
 	"context"
@@ -17,17 +17,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 )
 
-// probe tries a behaviour of pods that depends on something that Nomad or Docker does not promise. The file
-// internal/contract/assume/assume.go lists these names, directories and error texts.
-type probe struct {
-	name string
-	// breaks describes what a failure means for the user's pods.
-	breaks string
-	run    func(context.Context, *probePod) error
-}
-
-// probes are the tests of [Test.Thorough]. Each has one pod, which passes the Pod Security level "baseline".
-var probes = []probe{
+// All has the probes. Each has one pod, which passes the Pod Security level "baseline".
+var All = []Probe{
 	{"init order", "containers start too early or never, in pods with init containers or sidecars", probeInitOrder},
 	{"crash loop", "containers restart without back-off or never, or with a wrong count or exit code", probeCrashLoop},
 	{"missing program", "a wrong command is not reported, or ends the pod's other containers", probeMissingProgram},
@@ -42,14 +33,6 @@ var probes = []probe{
 	{"termination message", "the status of a container does not show why it has ended", probeMessage},
 	{"long grace period", "pods with a grace period above ten minutes are rejected", probeLongGrace},
 	{"hidden directories", "containers and sandboxes can read files of Nomad", probeHiddenDirectories},
-}
-
-// ProbeNames returns the names of the checks that [Test.Thorough] adds.
-func ProbeNames() (names []string) {
-	for _, p := range probes {
-		names = append(names, p.name)
-	}
-	return names
 }
 
 // idle is a script that runs until SIGTERM, and then exits with 42. It creates the file "ready" when it handles the
