@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/debianimage"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -36,7 +37,7 @@ func TestPatroni(t *testing.T) {
 	s := newSite(t, "shop", debianimage.Patroni, devcluster.Options{Clients: 3})
 	// As in a cloud, the default class is not ours.
 	s.run("kubectl", "apply", "-f", "testdata/foreign-class.yaml")
-	s.must(s.cluster.RunPage(t.Context(), root, "examples/patroni/README.md"))
+	s.must(testbed.RunPage(t.Context(), s.cluster.Cluster, "examples/patroni/README.md"))
 	committed := sets.New[string]()
 	for _, step := range []struct {
 		name    string

@@ -6,6 +6,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // agent-sandbox's controller runs on the real node. Its Sandboxes run on Nomad, in gVisor and in a VM.
@@ -27,7 +28,7 @@ func TestPlatformAgentSandbox(t *testing.T) {
 		agents.kubectl("delete", "--ignore-not-found", "--timeout=3m",
 			"-f", example+"namespace.yaml", "-f", example+"runtimeclass.yaml")
 	})
-	s.must(cluster.RunPage(t.Context(), root, "examples/agent-sandbox/README.md"))
+	s.must(testbed.RunPage(t.Context(), cluster, "examples/agent-sandbox/README.md"))
 	// Two Sandboxes, the claimed one, and its replacement in the pool.
 	agents.awaitReady("", 0, 4)
 	want := func(pod, script, want string) {

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/guide"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // The commands in the documentation work. They wait until pods run on Nomad, and until they are back.
@@ -24,7 +25,7 @@ func TestPages(t *testing.T) {
 	guide.Read(t, "docs/start/first-burst.md").Follow(t, cluster)
 	pages := []string{"docs/scale/burst-rules.md", "examples/burst-native/README.md"}
 	for _, page := range pages {
-		if err := cluster.RunPage(t.Context(), root, page); err != nil {
+		if err := testbed.RunPage(t.Context(), cluster, page); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // These tests install each platform from its own manifests on the real node. Only the images are built here. They run
@@ -96,7 +97,7 @@ func TestPlatformKEDA(t *testing.T) {
 	s.install("keda", manifests)
 	queue := &scene{TB: t, ns: "queue", timeout: s.timeout}
 	queue.example("burst-keda")
-	s.must(cluster.RunPage(t.Context(), root, "examples/burst-keda/README.md"))
+	s.must(testbed.RunPage(t.Context(), cluster, "examples/burst-keda/README.md"))
 	queue.awaitReady("worker", 0, 3)
 	queue.await("no worker is left", func() bool { return len(queue.pods("worker")) == 0 })
 	if left := queue.kubectl("exec", "deployment/redis", "--", "redis-cli", "llen", "tasks"); left != "0\n" {
@@ -159,7 +160,7 @@ func TestPlatformKueue(t *testing.T) {
 	s.free("filler")
 	batch := &scene{TB: t, ns: "batch", timeout: s.timeout}
 	batch.example("burst-kueue/quota.yaml")
-	s.must(cluster.RunPage(t.Context(), root, "examples/burst-kueue/README.md"))
+	s.must(testbed.RunPage(t.Context(), cluster, "examples/burst-kueue/README.md"))
 	batch.awaitReady("", 1, 1)
 	if n := len(batch.pods("")); n != 2 {
 		t.Errorf("got %d pods, want 2", n)

@@ -29,6 +29,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -96,7 +97,7 @@ func TestMonitoring(t *testing.T) {
 			"kubectl -n "+ns+" rollout status statefulset/diary --timeout=1m")
 		pages, _ := fs.Glob(os.DirFS("../.."), "docs/runbooks/*.md")
 		for _, page := range pages {
-			if err := h.RunPage(t.Context(), "../..", page); err != nil {
+			if err := testbed.RunPage(t.Context(), h.Cluster, page); err != nil {
 				t.Error(err)
 			}
 		}

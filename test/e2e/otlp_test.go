@@ -19,6 +19,8 @@ import (
 	tracev1 "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // otlpStore receives logs and spans over OTLP/HTTP.
@@ -145,7 +147,7 @@ func (h *testCluster) testLogCollector(t *testing.T, s *otlpStore, ns string) {
 		"sed 's|job run|& -var image=%s -var docker_root=%s/cache/docker -var state_dir=%[2]s/collector|' docs/operate/logs.md",
 		serveProgram(t, binDir()+"/otelcol", 0), h.Dir()))
 	must(t, os.WriteFile(binDir()+"/logs.md", []byte(page), 0o644))
-	must(t, h.RunPage(t.Context(), "../..", "bin/logs.md"))
+	must(t, testbed.RunPage(t.Context(), h.Cluster, "bin/logs.md"))
 	defer func() {
 		if t.Failed() {
 			t.Log(shell(t, h.Cluster, "tail "+h.Dir()+"/nomad/alloc/*/alloc/logs/collector.stderr.0"))

@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
+	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
 // policyScene is the demo cluster with pods that listen on two ports.
@@ -142,7 +143,7 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 	if !regexp.MustCompile(`(?s)ok +source filter.*ok +policy rules.*ok +policies between`).MatchString(out) {
 		t.Errorf("doctor:\n%s", out)
 	}
-	must(c.RunPage(t.Context(), "../..", "docs/network/policies.md"))
+	must(harness.RunPage(t.Context(), c, "docs/network/policies.md"))
 }
 
 // dial connects from the network namespace of a pod on Nomad.

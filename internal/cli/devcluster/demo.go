@@ -128,7 +128,7 @@ func (c *Cluster) show(ctx context.Context, args ...string) error {
 	}
 	c.printf("\n$ %s", strings.Join(args, " "))
 	cmd := exec.CommandContext(ctx, path, args[1:]...)
-	cmd.Env = c.userEnv()
+	cmd.Env = c.UserEnv()
 	cmd.Stdout, cmd.Stderr = c.opts.Out, c.opts.Out
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", strings.Join(args, " "), err)
