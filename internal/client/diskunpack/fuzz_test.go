@@ -41,7 +41,7 @@ func pack(kind byte, names string, data []byte) []byte {
 	return out.Bytes()
 }
 
-// digest stands for what is written to it.
+// digest has the size and the checksum of what is written to it.
 type digest struct {
 	size int64
 	sum  uint32
