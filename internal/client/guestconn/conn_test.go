@@ -38,7 +38,7 @@ func runProgram(t *testing.T) *port {
 	}
 	t.Cleanup(func() { l.Close() })
 	p := &port{t: t, listener: l}
-	go func(dir string) { _ = server.Serve(p, dir) }(t.TempDir()) // it ends with the listener
+	go func(dir string) { _ = server.Serve(p, dir, func() {}) }(t.TempDir()) // it ends with the listener
 	return p
 }
 

@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/output"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/server"
 )
 
@@ -95,8 +96,12 @@ func Serve() error {
 		return err
 	}
 	dir := filepath.Dir(self)
+	relay, err := output.Start(dir)
+	if err != nil {
+		return err
+	}
 	if err := os.WriteFile(filepath.Join(dir, readyFile), nil, 0o600); err != nil {
 		return err
 	}
-	return server.Serve(p, dir)
+	return server.Serve(p, dir, relay.Flush)
 }

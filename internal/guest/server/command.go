@@ -41,6 +41,7 @@ func (t *stream) report() error {
 	if err := t.awaitFile(reportFile); err != nil {
 		return err
 	}
+	t.session.flush() // the agent ends the VM when it has the report
 	report, err := os.ReadFile(filepath.Join(t.session.dir, reportFile))
 	t.sendOutput(guestapi.KindStdout, report[:min(len(report), guestapi.MaxPayload)])
 	return err

@@ -29,7 +29,7 @@ func TestReportWithoutInotify(t *testing.T) {
 		t.Skip(err)
 	}
 	var port bytes.Buffer
-	s := &session{server: &server{dir: t.TempDir(), port: &port}, ctx: t.Context()}
+	s := &session{server: &server{dir: t.TempDir(), port: &port, flush: func() {}}, ctx: t.Context()}
 	if err := os.WriteFile(filepath.Join(s.dir, reportFile), []byte("7\nbye"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,8 @@ import (
 type server struct {
 	// dir is in memory. It has the files of the container's command, and the list of frozen file systems.
 	dir string
+	// flush returns when the output of that command has left the guest.
+	flush func()
 
 	// mu is held during a write to the port, which waits while no agent is connected.
 	mu   sync.Mutex
@@ -26,8 +28,8 @@ type server struct {
 }
 
 // Serve serves one session after the other, until the port fails. A read returns io.EOF when the agent has gone.
-func Serve(port io.ReadWriter, dir string) error {
-	s := &server{dir: dir, port: port}
+func Serve(port io.ReadWriter, dir string, flush func()) error {
+	s := &server{dir: dir, flush: flush, port: port}
 	s.thawLeftovers()
 	in := guestapi.NewReader(port)
 	// The reader never writes, so that it always notices the end of a session. over keeps the greetings in order.

@@ -24,6 +24,17 @@ if [ -n "$serial" ]; then
 	listener=$!
 fi
 
+# A logout hangs /dev/ttyS0 up for all who have it open. The guest program opens it
+# again (internal/guest/output). /dev/console is exempt, but can be the screen.
+if [ -p "$state/output" ]; then
+	output=$state/output
+	exec 4<>"$output" # the pipe keeps a reader while the program restarts
+elif grep -q 'ttyS0$' /sys/class/tty/console/active; then
+	output=/dev/console
+else
+	output=/dev/ttyS0
+fi
+
 interrupted=
 trap interrupted=1 TERM
 if [ -s "$base/failed" ]; then
@@ -31,7 +42,7 @@ if [ -s "$base/failed" ]; then
 	code=128
 else
 	# In the foreground, because a background command ignores SIGINT and SIGQUIT.
-	setsid sh -c 'echo $$ >"$1/pid"; exec sh "$0/command" 2>&1' "$base" "$state" </dev/null >/dev/ttyS0 3<&-
+	setsid sh -c 'echo $$ >"$1/pid"; exec sh "$0/command" 2>&1' "$base" "$state" </dev/null >"$output" 3<&- 4<&-
 	code=$?
 fi
 [ -z "$serial" ] || kill "$listener"
@@ -40,6 +51,7 @@ if [ -n "$interrupted" ]; then
 	# Report nothing if the guest goes down: after a reboot, the command runs again.
 	# Other init systems than systemd kill this script during the sleep.
 	[ "$(systemctl is-system-running)" != stopping ] || exit
+	[ ! -p "$output" ] || cat "$output" >/dev/ttyS0 & # they have ended the guest program
 	sleep 15
 	[ "$code" -ne 0 ] || code=143
 fi
