@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dhcpsearch"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -48,7 +49,7 @@ func (b *builder) vmTap() bool {
 func (b *builder) vmNetwork(c *container) []string {
 	netdev := "tap,id=net0,ifname=" + vmspec.Tap + ",script=no,downscript=no"
 	if b.machine.Guest == nil {
-		netdev = "user,id=net0" + b.vmForwards(c)
+		netdev = "user,id=net0" + b.vmForwards(c) + b.vmSearches()
 	}
 	return []string{"-netdev", netdev, "-device", b.vmCard() + ",netdev=net0,mac=" + b.vmMAC().String()}
 }
@@ -68,9 +69,28 @@ func (b *builder) vmForwards(c *container) (forwards string) {
 				"is not reachable, because the VM uses the client's network: set hostPort")
 			continue
 		}
-		forwards += fmt.Sprintf(",hostfwd=%s::%d-:%d", protocol, p.ContainerPort, p.ContainerPort)
+		forward := fmt.Sprintf(",hostfwd=%s::%d-:%d", protocol, p.ContainerPort, p.ContainerPort)
+		if !strings.Contains(forwards, forward) { // a container can list a port twice, but qemu would not start
+			forwards += forward
+		}
 	}
 	return forwards
+}
+
+// vmSearches returns the search list for qemu's DHCP server, which would leave out all of a list that is too long.
+func (b *builder) vmSearches() (properties string) {
+	d := b.group.Networks[0].DNS
+	if d == nil {
+		return ""
+	}
+	domains, _, cut := dhcpsearch.Fit(d.Searches, dhcpsearch.OneOption)
+	if cut {
+		b.note("spec.dnsConfig.searches", "the guest gets only the first %d search domains by DHCP: use fewer", len(domains))
+	}
+	for _, domain := range domains {
+		properties += ",dnssearch=" + domain
+	}
+	return properties
 }
 
 // vmMAC derives the guest's MAC address from its identity. The address is in the locally administered range.

@@ -45,7 +45,8 @@ func machinesOf(t *testing.T, attribute string) string {
 		task, s := result.Job.TaskGroups[0].Tasks[0], result.Files.VM.Machine.Root.Suspend
 		args := task.Config["args"].([]string)
 		for i, arg := range args {
-			if strings.Contains(arg, qemuBefore("12")) { // a memory fits only one version of qemu
+			args[i], _, _ = strings.Cut(arg, ",dnssearch=") // no fingerprint has the value of -netdev
+			if strings.Contains(arg, qemuBefore("12")) {    // a memory fits only one version of qemu
 				args[i] = onClient(t, arg, "11.2.0", nil)
 			}
 		}

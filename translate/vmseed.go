@@ -165,7 +165,7 @@ func (b *builder) vmMetaData() string {
 func (b *builder) vmNetworkConfig() string {
 	card := map[string]any{"match": map[string]any{"macaddress": b.vmMAC().String()}, "set-name": "eth0", "dhcp4": true}
 	if d := b.group.Networks[0].DNS; d != nil && len(d.Servers) > 0 {
-		// Set the pod's name servers here, because qemu's built-in DHCP server does not know them.
+		// Set the pod's name servers here, too. qemu's DHCP server leads only to the first one.
 		card["dhcp4-overrides"] = map[string]any{"use-dns": false}
 		card["nameservers"] = map[string]any{"addresses": d.Servers, "search": append([]string{}, d.Searches...)}
 	}

@@ -8,12 +8,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/insomniacslk/dhcp/dhcpv4/server4"
-	"github.com/insomniacslk/dhcp/rfc1035label"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dhcpsearch"
 )
 
 // infiniteLease is the lease time that means "never expires" (RFC 2131, 3.3).
@@ -116,14 +118,42 @@ func reply(m *dhcpv4.DHCPv4, up *uplink, servers []net.IP, searches []string) (*
 	if routes := classlessRoutes(up); len(routes) > 0 {
 		with = append(with, dhcpv4.WithOption(dhcpv4.OptClasslessStaticRoute(routes...)))
 	}
+	servers = slices.DeleteFunc(slices.Clone(servers), func(ip net.IP) bool { return ip.To4() == nil })
 	if len(servers) > 0 {
 		with = append(with, dhcpv4.WithDNS(servers...))
 	}
-	if len(searches) > 0 {
-		with = append(with, dhcpv4.WithOption(dhcpv4.OptDomainName(searches[0])),
-			dhcpv4.WithOption(dhcpv4.OptDomainSearch(&rfc1035label.Labels{Labels: searches})))
+	return dhcpv4.NewReplyFromRequest(m, append(with, withSearches(searches, replyLimit(m, up)))...)
+}
+
+// replyLimit returns the size of the largest IP packet that the guest takes. With a larger reply, it would not even get
+// its address: DHCP clients do not join fragments.
+func replyLimit(m *dhcpv4.DHCPv4, up *uplink) int {
+	const always, ethernet = 576, 1500 // the guest has the pod's MTU only after the reply
+	limit := min(up.link.Attrs().MTU, ethernet)
+	if asked, err := m.MaxMessageSize(); err == nil {
+		limit = min(limit, max(int(asked), always))
 	}
-	return dhcpv4.NewReplyFromRequest(m, with...)
+	return limit
+}
+
+// withSearches adds as much of the search list as fits into a packet of the given size. It must come last.
+func withSearches(searches []string, limit int) dhcpv4.Modifier {
+	const headers, optionHeader = 20 + 8 + 240 + 1, 2 // IP, UDP, DHCP, and the end of the options
+	return func(r *dhcpv4.DHCPv4) {
+		room := func() int { return limit - headers - len(r.Options.ToBytes()) - optionHeader }
+		size := room() - room()/dhcpsearch.OneOption*optionHeader // a long option is split (RFC 3396)
+		if size < 2*dhcpsearch.OneOption {
+			size = min(size, dhcpsearch.OneOption) // udhcpc asks for small packets, and does not join the parts
+		}
+		domains, option, _ := dhcpsearch.Fit(searches, size)
+		if len(domains) == 0 {
+			return
+		}
+		r.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionDNSDomainSearchList, option))
+		if len(domains[0]) <= room() {
+			r.UpdateOption(dhcpv4.OptDomainName(domains[0]))
+		}
+	}
 }
 
 func same(ip net.IP, a netip.Addr) bool { return ip.Equal(a.AsSlice()) }

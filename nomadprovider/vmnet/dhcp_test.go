@@ -2,11 +2,13 @@ package vmnet
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -157,5 +159,26 @@ func TestClassless(t *testing.T) {
 func TestResolvers(t *testing.T) {
 	if servers, searches := Resolvers(filepath.Join(t.TempDir(), "none")); servers != nil || searches != nil {
 		t.Error(servers, searches)
+	}
+}
+
+// The longest search list of Kubernetes must not cost a guest its address.
+func TestLongSearchList(t *testing.T) {
+	up := &uplink{link: &netlink.Dummy{LinkAttrs: netlink.LinkAttrs{MTU: 1400}}, address: netip.MustParsePrefix("10.0.0.2/24")}
+	var searches []string
+	for i := range 32 {
+		searches = append(searches, fmt.Sprintf("%s%02d.example", strings.Repeat("a", 52), i))
+	}
+	for asked, want := range map[uint16]int{576: 4, 9000: 19} {
+		m, _ := dhcpv4.NewDiscovery(make(net.HardwareAddr, 6), dhcpv4.WithOption(dhcpv4.OptMaxMessageSize(asked)))
+		r, err := reply(m, up, []net.IP{net.ParseIP("2001:db8::1")}, searches)
+		if err != nil {
+			t.Fatal(err)
+		}
+		size := 28 + len(r.ToBytes())
+		if size > min(int(asked), 1400) || !slices.Equal(r.DomainSearch().Labels, searches[:want]) ||
+			r.Options.Has(dhcpv4.OptionDomainNameServer) {
+			t.Errorf("got %d bytes for a limit of %d, want %d domains and no server: %s", size, asked, want, r.Summary())
+		}
 	}
 }
