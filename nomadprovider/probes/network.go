@@ -165,6 +165,24 @@ func (n Network) connect(ctx context.Context, t *corev1.TCPSocketAction, limit t
 	if err != nil {
 		return Failure, err.Error(), nil
 	}
-	_ = conn.Close() // only the connect matters
+	defer conn.Close() // only the connect matters
+	if c, ok := conn.(forwarded); ok {
+		if err := c.Accepted(ctx); isDialError(err) {
+			return Failure, err.Error(), nil
+		} else if err != nil {
+			return Unknown, "", err
+		}
+	}
 	return Success, "", nil
+}
+
+// forwarded is a connection to a proxy, which accepts it before the server does.
+type forwarded interface {
+	// Accepted waits for the server. If that does not accept, it returns the error of a dial, without wrapping it.
+	Accepted(context.Context) error
+}
+
+func isDialError(err error) bool {
+	_, ok := err.(*net.OpError) // a wrapped one is about another connection
+	return ok
 }
