@@ -38,6 +38,9 @@ type Config struct {
 	// NomadPriority is the priority of all pods' jobs in Nomad (docs/scale/priority.md): a number from 1 to 99, or safe,
 	// with which no pod evicts a Nomad job. A new installation gets safe. Default: it follows each pod's PriorityClass.
 	NomadPriority *intstr.IntOrString `json:"nomadPriority,omitempty"`
+	// DefaultVMNetwork is the network of VMs whose runtime has no config.network: tap or user (docs/vms/network.md). A new
+	// installation gets tap. Default: user.
+	DefaultVMNetwork string `json:"defaultVMNetwork,omitempty"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
 	// WebhookAddress is the HOST:PORT of the admission webhook for labelled namespaces (docs/pods/namespaces.md). The Helm
@@ -221,6 +224,7 @@ func (c *Config) Complete() {
 			c.VirtualNodes[i].Labels = labels.Merge(c.Site.Labels(), c.VirtualNodes[i].Labels)
 		}
 		c.VirtualNodes[i].complete()
+		c.VirtualNodes[i].defaultVMNetwork(c.DefaultVMNetwork)
 		SetDefault(&c.VirtualNodes[i].NomadPriority, c.NomadPriority)
 		if len(c.NodeLabels) > 0 {
 			c.VirtualNodes[i].Labels = labels.Merge(c.NodeLabels, c.VirtualNodes[i].Labels)

@@ -111,12 +111,15 @@ func (c *Config) Validate() error {
 			}
 		}
 	}
+	if c.DefaultVMNetwork != "" && !isVMNetwork(c.DefaultVMNetwork) {
+		bad("defaultVMNetwork: %q must be user or tap", c.DefaultVMNetwork)
+	}
 	return errors.Join(errs...)
 }
 
 func validateVMRuntime(at string, r translate.Runtime, bad func(string, ...any)) {
 	v, ok := r.Config[translate.ConfigNetwork]
-	if ok && v != translate.VMNetworkUser && v != translate.VMNetworkTap {
+	if ok && !isVMNetwork(v) {
 		bad("%s.config.network: %q must be user or tap", at, v)
 	}
 	if v, ok := r.Config[translate.ConfigMachineType]; ok && !machineType.MatchString(fmt.Sprint(v)) {

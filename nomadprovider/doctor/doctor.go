@@ -59,7 +59,7 @@ func (d *Doctor) settings(ctx context.Context, r *report.Report) {
 		}
 		d.checkClient(ctx, r, c)
 		if alloc := agents[c.node.ID]; alloc != nil && c.node.Status == api.NodeStatusReady {
-			d.checkHost(ctx, r, "client "+c.node.Name, alloc)
+			d.checkHost(ctx, r, c, alloc)
 		}
 	}
 }

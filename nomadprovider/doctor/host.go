@@ -3,12 +3,15 @@ package doctor
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // runningAgents returns the running allocations of nomad-kubelet's agent, by the ID of their client.
@@ -30,8 +33,13 @@ func (d *Doctor) runningAgents(ctx context.Context, r *report.Report) map[string
 }
 
 // checkHost reports the problems that the agent finds on its client. client-setup warns about the same ones.
-func (d *Doctor) checkHost(ctx context.Context, r *report.Report, where string, agent *api.Allocation) {
+func (d *Doctor) checkHost(ctx context.Context, r *report.Report, client poolClient, agent *api.Allocation) {
+	where := "client " + client.node.Name
 	problems, err := d.hostProblems(ctx, agent)
+	hasTap := func(r translate.Runtime) bool { return r.Config[translate.ConfigNetwork] == translate.VMNetworkTap }
+	if !slices.ContainsFunc(slices.Collect(maps.Values(client.vn.Runtimes)), hasTap) {
+		problems = slices.DeleteFunc(problems, func(c report.Check) bool { return c.What == hostcheck.TapCheck })
+	}
 	switch {
 	case err != nil:
 		r.Add(report.Check{Where: where, What: checkSystem, Result: report.Unknown, Found: err.Error(),

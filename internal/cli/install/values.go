@@ -190,6 +190,7 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id s
 	}
 	type settings struct {
 		Cluster       string              `json:"cluster"`
+		VMNetwork     string              `json:"defaultVMNetwork"`
 		Kubelet       config.Kubelet      `json:"kubelet,omitzero"`
 		NodeLabels    map[string]string   `json:"nodeLabels,omitempty"`
 		Nomad         config.Nomad        `json:"nomad"`
@@ -200,7 +201,9 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id s
 	nodes := []map[string]string{
 		{"name": name.Object(config.DefaultVirtualNode), "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
 	}
-	all := settings{name.Cluster(id), needs.Kubelet, needs.Labels, nomad, config.SafePriority, name, nodes}
+	all := settings{
+		name.Cluster(id), translate.VMNetworkTap, needs.Kubelet, needs.Labels, nomad, config.SafePriority, name, nodes,
+	}
 	return encodeValues(chart, all)
 }
 

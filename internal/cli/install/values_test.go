@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 )
 
 // The Helm release exists, its Deployment was deleted, and the directory of the new release has no values.yaml.
@@ -52,6 +53,22 @@ func TestWrongTypeInValues(t *testing.T) {
 		_, err := parseValues("values.yaml", []byte(text+"\nconfig: {nomad: {address: 'http://n:4646'}}\n"))
 		if err == nil || strings.Contains(err.Error(), "unmarshal") {
 			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
+func TestNewValuesGiveVMsTap(t *testing.T) {
+	text, err := firstValues(config.Nomad{Address: "http://nomad.example.com"}, platform.Values{}, "", "abcd1234")
+	if err != nil {
+		t.Fatal(err)
+	}
+	v, err := parseValues("values.yaml", append(text, "    runtimes: {own: {driver: qemu}}\n"...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, class := range []string{"nomad-vm", "own"} {
+		if got := v.config.VirtualNodes[0].Runtimes[class].Config["network"]; got != "tap" {
+			t.Errorf("%s has the network %v", class, got)
 		}
 	}
 }

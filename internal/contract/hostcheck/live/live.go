@@ -42,5 +42,6 @@ func Check(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	r.Add(hostcheck.GuestProgram(filepath.Dir(self))...)
+	r.Add(hostcheck.Tap()...)
 	return r.WriteJSON(out)
 }
