@@ -51,6 +51,8 @@ type VM struct {
 	// Guest is the network configuration for a guest that uses the pod's IP address. It is nil if qemu forwards ports
 	// to the guest instead.
 	Guest *Guest
+	// NameServers are the pod's DNS servers, if Guest is nil.
+	NameServers []string
 	// Image is the disk image to download, or nil if there is none.
 	Image *Image
 	// CDs are the CD images to download. The link to each is [vmspec.CD].
@@ -65,8 +67,8 @@ type VM struct {
 // Guest is the network configuration that the guest receives by DHCP.
 type Guest struct {
 	MAC string
-	// Servers and Searches are the DNS servers and search domains. If Servers is empty, both come from the allocation's
-	// network status. If that status has no servers either, both come from the client's /etc/resolv.conf.
+	// Servers and Searches are the DNS servers and search domains. If Servers is empty, the guest also gets those of
+	// the allocation's network status, or else those of the client's /etc/resolv.conf.
 	Servers, Searches []string
 }
 

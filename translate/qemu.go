@@ -86,6 +86,8 @@ func (b *builder) vm(c *container) {
 		if d := b.group.Networks[0].DNS; d != nil {
 			b.machine.Guest.Servers, b.machine.Guest.Searches = d.Servers, d.Searches
 		}
+	} else if d := b.group.Networks[0].DNS; d != nil {
+		b.machine.NameServers = d.Servers
 	}
 	args := []string{
 		// Override the driver's -m option, which would give the guest all the task's memory. qemu uses the last -m.

@@ -44,6 +44,9 @@ func (b *builder) vmTap() bool {
 	return allowed && asked != VMNetworkUser && b.ownAddress()
 }
 
+// vmAsksForTap reports whether the pod would be rejected without tap.
+func (b *builder) vmAsksForTap() bool { return b.pod.Annotations[AnnotationVMNetwork] == VMNetworkTap }
+
 // vmNetwork returns qemu's options for the network card. There are two modes. With a tap device, all ports of the guest
 // are reachable. With qemu's user-mode networking, qemu forwards only the container's ports.
 func (b *builder) vmNetwork(c *container) []string {
@@ -95,10 +98,15 @@ func (b *builder) vmSearches() (properties string) {
 
 // vmMAC derives the guest's MAC address from its identity. The address is in the locally administered range.
 func (b *builder) vmMAC() net.HardwareAddr {
-	sum := sha256.Sum256([]byte(b.vmIdentity()))
-	if b.machine.Guest != nil {
-		// With a tap device, the MAC address must be unique on the client's bridge. So most bytes come from the hash.
-		return append(net.HardwareAddr{0x02}, sum[:5]...)
+	if b.machine.Guest == nil {
+		return b.vmUserMAC()
 	}
+	// With a tap device, the MAC address must be unique on the client's bridge. So most bytes come from the hash.
+	sum := sha256.Sum256([]byte(b.vmIdentity()))
+	return append(net.HardwareAddr{0x02}, sum[:5]...)
+}
+
+func (b *builder) vmUserMAC() net.HardwareAddr {
+	sum := sha256.Sum256([]byte(b.vmIdentity()))
 	return append(net.HardwareAddr{0x52, 0x54, 0x00}, sum[:3]...) // qemu's prefix
 }

@@ -105,6 +105,9 @@ func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
 	}
 	if b.machine.Guest != nil {
 		root.Suspend.DHCP = b.machine.Guest.MAC
+		if !b.vmAsksForTap() {
+			root.Suspend.UserMAC = b.vmUserMAC().String()
+		}
 	}
 	memory := volumeDrive("qcow2", vmspec.MemoryDisk, "saved") + ",node-name=" + vmspec.MemoryNode
 	return root, append(args, "-drive", memory+alone)

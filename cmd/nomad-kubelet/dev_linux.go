@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // linuxDevCommands returns the subcommands of dev that only Linux has.
@@ -28,7 +29,7 @@ func (o devFlags) localOptions() devcluster.Options {
 		NomadAddress: o.nomadAddress, NomadTokenFile: o.nomadTokenFile, DockerHost: o.dockerHost,
 		Clients: o.Clients, NodePerClient: o.NodePerClient, NoTaints: o.NoTaints, NoNomadKubelet: o.noNomadKubelet,
 		MockRuntime: o.Mock, Sandbox: o.Sandbox, VMImage: o.VMImage, PodNetwork: o.podNetwork,
-		Services: !o.NoServices, ServicesOptional: true,
+		Services: !o.NoServices, ServicesOptional: true, VMNetwork: translate.VMNetworkTap,
 	}
 	// On a slow machine, the client would count as lost, and nomad-kubelet would lose its Lease.
 	if o.Timeout > devspec.DefaultTimeout {

@@ -82,6 +82,8 @@ type VM struct {
 	Command bool `json:"command,omitempty"`
 	// Guest holds the VM's network settings. It is set only if the VM uses the pod's IP address (tap networking).
 	Guest *Guest `json:"guest,omitempty"`
+	// NameServers are the pod's DNS servers, if Guest is nil. Without them, qemu asks the server of the Nomad client.
+	NameServers []string `json:"nameServers,omitempty"`
 	// Image is the disk image to fetch, or nil if there is none.
 	Image *Image `json:"image,omitempty"`
 	// CDs are the CD images to fetch. They and Machine need [InputsProtocol].

@@ -84,6 +84,8 @@ type Run struct {
 	BusyClaim string `json:"busyClaim,omitempty"`
 	// MachineType is set if a VM does not start, because its saved memory needs a job with this machine type of qemu.
 	MachineType string `json:"machineType,omitempty"`
+	// UserNetwork is true if a VM does not start, because its saved memory needs a job with the network user.
+	UserNetwork bool `json:"userNetwork,omitempty"`
 }
 
 // End describes one exit of a container.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -106,7 +107,7 @@ func (c *Controller) sendFiles(
 	if network := p.alloc.NetworkStatus; f.VM != nil && network != nil {
 		f.VM.Address = network.Address
 		if f.VM.Guest != nil && len(f.VM.Guest.Servers) == 0 && network.DNS != nil {
-			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, network.DNS.Searches
+			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, slices.Concat(network.DNS.Searches, f.VM.Guest.Searches)
 		}
 	}
 	offerNewJob(f.VM)

@@ -165,7 +165,7 @@ func (c *Controller) translate(ctx context.Context, p *pass) (result *translate.
 	if err != nil || !ready {
 		return nil, ready, err
 	}
-	in.MachineType = c.machineTypes.get(p.pod.UID).name
+	c.machineTypes.get(p.pod.UID).apply(p.pod, &in)
 	if result, err = admission.Admit(p.pod, in); err == nil && result.Files != nil {
 		// Upkeep reports the other errors.
 		if _, _, excess := c.writer.Fit(ctx, p.pod, result.Files); errors.As(excess, new(*limits.Error)) {

@@ -41,6 +41,9 @@ type Suspend struct {
 	Disks []string `json:"disks,omitempty"`
 	// DHCP is the MAC of the network card whose address changes with the pod, or empty.
 	DHCP string `json:"dhcp,omitempty"`
+	// UserMAC is the MAC that this card has in the network user. It is set if the pod has not asked for tap itself. For a
+	// memory with that MAC, nomad-kubelet then gives the pod another job.
+	UserMAC string `json:"userMAC,omitempty"`
 	// ReplacesJob is true if nomad-kubelet gives the pod another job when the memory needs another machine type.
 	ReplacesJob bool `json:"replacesJob,omitempty"`
 }

@@ -133,6 +133,8 @@ type Options struct {
 	Sandbox bool `json:"sandbox,omitempty"`
 	// VMImage installs the image of the demo VM in [VMImageDir].
 	VMImage bool `json:"vmImage,omitempty"`
+	// VMNetwork is the key defaultVMNetwork. A cluster keeps the value of its first start.
+	VMNetwork string `json:"vmNetwork,omitempty"`
 
 	// Timeout limits the wait for each component. The default is 90 seconds.
 	Timeout time.Duration `json:"timeout,omitempty"`

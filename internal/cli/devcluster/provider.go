@@ -80,6 +80,8 @@ func (c *Cluster) Config() *config.Config {
 		Nomad:        config.Nomad{Address: c.NomadAddress(), TokenFile: c.NomadTokenFile()},
 		Kubelet:      config.Kubelet{Port: c.Ports.Kubelet, NodeIP: c.opts.NodeIP},
 		VirtualNodes: []config.VirtualNode{node},
+
+		DefaultVMNetwork: c.opts.VMNetwork,
 		// After a kill, the next start waits this long.
 		LeaderElection: config.LeaderElection{LeaseDuration: metav1.Duration{Duration: LeaseDuration}},
 		// The disk is shared with everything else on a developer's machine, and is often almost full.
