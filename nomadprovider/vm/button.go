@@ -9,6 +9,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 )
 
 // The limits for one connection of Nomad's qemu driver.
@@ -47,7 +49,7 @@ func awaitButton(conn io.ReadWriter) bool {
 	in := bufio.NewReader(io.LimitReader(conn, buttonBytes))
 	if first, _ := in.Peek(1); string(first) != "{" {
 		for lines := bufio.NewScanner(in); lines.Scan(); {
-			if strings.Contains(lines.Text(), powerButton) {
+			if strings.Contains(lines.Text(), monitor.PowerButton) {
 				return true
 			}
 		}
@@ -66,7 +68,7 @@ func awaitButton(conn io.ReadWriter) bool {
 			ID     json.RawMessage `json:"id,omitempty"`
 		}{ID: request.ID})
 		_, _ = conn.Write(append(answer, "\r\n"...))
-		if request.Execute == powerButton {
+		if request.Execute == monitor.PowerButton {
 			return true
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -124,13 +125,13 @@ func (v *VM) capture(ctx context.Context, p *process, c *capture, disks []claimD
 // begin fixes the moment.
 func (v *VM) begin(ctx context.Context, p *process, c *capture, disks []claimDisk) error {
 	var unfrozen error
-	err := v.request(ctx, p, func(q *qmp, status string) error {
-		if status != statusRunning {
+	err := v.request(ctx, p, func(q monitor.Monitor, status monitor.Status) error {
+		if status != monitor.Running {
 			return fmt.Errorf("the guest does not run (%.20s): try again when it does, or stop its pod", status)
 		}
 		p.disks.tidy, unfrozen = false, v.checkPorts(p, q)
 		for i, d := range disks {
-			target, err := addTarget(q, i, d, c.create)
+			target, err := addTarget(ctx, q, i, d, c.create)
 			if err != nil {
 				return err
 			}
@@ -167,7 +168,13 @@ func (v *VM) cut(ctx context.Context, p *process, c *capture, disks []claimDisk)
 			return err
 		}
 	}
-	err = v.request(ctx, p, func(q *qmp, _ string) error { return startCopies(q, disks, p.disks.speed.Load()) })
+	var drives []string
+	for _, d := range disks {
+		drives = append(drives, d.ID)
+	}
+	err = v.request(ctx, p, func(q monitor.Monitor, _ monitor.Status) error {
+		return q.StartCopies(ctx, drives, p.disks.speed.Load())
+	})
 	if c.At = time.Now(); err != nil || !hasRoot {
 		return err
 	}

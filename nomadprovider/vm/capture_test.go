@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
@@ -63,7 +64,7 @@ func runDiskVM(t *testing.T, rootMB, dataMB int64) diskVM {
 
 // write fills a part of a drive as the guest would.
 func (v diskVM) write(drive string, value byte, offset, length int64) error {
-	return command(v.t.Context(), v.path(vmspec.Monitor),
+	return monitor.Text(v.path(vmspec.Monitor)).Send(v.t.Context(),
 		fmt.Sprintf(`qemu-io %s "write -P %d %d %d"`, drive, value, offset, length))
 }
 
@@ -97,11 +98,10 @@ func (v diskVM) export() (root, data string) {
 // leftovers returns the jobs, targets and files of copies that qemu has.
 func (v diskVM) leftovers() (all []string) {
 	v.t.Helper()
-	p := v.process.Load()
-	succeed(v.t, v.control(p, func(q *qmp, _ string) error {
+	succeed(v.t, v.ask(func(ctx context.Context, q monitor.Monitor) error {
 		var nodes []struct{ Drv string }
-		jobs, err := q.copyJobs()
-		err = errors.Join(err, q.run("query-named-block-nodes", nil, &nodes))
+		jobs, err := q.Copies(ctx)
+		err = errors.Join(err, q.Run(ctx, "query-named-block-nodes", nil, &nodes))
 		for _, job := range jobs {
 			all = append(all, job.ID)
 		}
@@ -112,7 +112,7 @@ func (v diskVM) leftovers() (all []string) {
 		}
 		return err
 	}))
-	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.PID)) // the pattern is valid
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", v.qemu().PID)) // the pattern is valid
 	for _, file := range files {
 		if target, _ := os.Readlink(file); strings.HasPrefix(target, v.scratch) {
 			all = append(all, target)
@@ -197,8 +197,8 @@ func (v diskVM) suspendNow() {
 
 // setSpeed holds the first job up with 1, and lets it go with 0.
 func (v diskVM) setSpeed(speed int) error {
-	return v.control(v.process.Load(), func(q *qmp, _ string) error {
-		return q.run("block-job-set-speed", map[string]any{"device": copyName(0), "speed": speed}, nil)
+	return v.ask(func(ctx context.Context, q monitor.Monitor) error {
+		return q.Run(ctx, "block-job-set-speed", map[string]any{"device": "copy-0", "speed": speed}, nil)
 	})
 }
 
@@ -282,10 +282,7 @@ func TestNextAgentDropsCopy(t *testing.T) {
 	result := v.beginCapture(t.Context())
 	kill()
 	<-result
-	q, err := dialQMP(t.Context(), v.path(vmspec.Control))
-	succeed(t, err)
-	jobs, err := q.copyJobs()
-	if succeed(t, err, q.Close()); len(jobs) != 1 {
+	if jobs := v.leftovers(); !slices.Contains(jobs, "copy-0") {
 		t.Fatalf("the agent has left the jobs %v, so the test shows nothing", jobs)
 	}
 	v = v.successor()
@@ -304,7 +301,7 @@ func TestNextAgentDropsCopyBeforeSave(t *testing.T) {
 	v = v.successor()
 	qemu, err := v.findQemu()
 	succeed(t, err)
-	p := &process{Process: qemu, ctx: t.Context()}
+	p := v.newProcess(t.Context(), qemu)
 	v.process.Store(p)
 	if len(v.leftovers()) == 0 {
 		t.Fatal("the agent has left nothing, so the test shows nothing")
@@ -386,7 +383,7 @@ func pretendDisk(t *testing.T) (v *testVM, volume string) {
 	qemu.PID, qemu.Control = os.Getpid(), true
 	succeed(t, os.WriteFile(volume+"/disk.img", nil, 0o600))
 	v.lastQemu.Store(qemu)
-	v.process.Store(&process{Process: qemu, ctx: t.Context()})
+	v.process.Store(v.newProcess(t.Context(), qemu))
 	return v, volume
 }
 
@@ -429,7 +426,7 @@ func TestPausedQemuGivesUpCopy(t *testing.T) {
 	v := runDiskVM(t, 1, 64<<10)
 	ctx, cancel := context.WithCancel(t.Context())
 	result := v.beginCapture(ctx)
-	succeed(t, command(t.Context(), v.path(vmspec.Monitor), "stop"))
+	succeed(t, monitor.Text(v.path(vmspec.Monitor)).Send(t.Context(), "stop"))
 	cancel()
 	<-result
 	if left := v.leftovers(); len(left) > 0 {

@@ -3,7 +3,6 @@ package vm
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -130,36 +130,15 @@ func (v *VM) withDisks(ctx context.Context, p *process, f func(context.Context) 
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return context.Cause(ctx)
-	case disconnected(err):
+	case monitor.Disconnected(err):
 		return errEnded
 	}
 	return err
 }
 
 // request is [VM.controlUntil] for requests that take no time of their own.
-func (v *VM) request(ctx context.Context, p *process, f func(q *qmp, status string) error) error {
-	return v.controlUntil(ctx, p, requestPatience, f)
-}
-
-// sizeOf returns the capacity of a drive, as the guest sees it.
-func (m *qmp) sizeOf(drive string) (int64, error) {
-	var drives []struct {
-		Device   string
-		Inserted struct {
-			Image struct {
-				Size int64 `json:"virtual-size"`
-			}
-		}
-	}
-	if err := m.run("query-block", nil, &drives); err != nil {
-		return 0, err
-	}
-	for _, d := range drives {
-		if d.Device == drive && d.Inserted.Image.Size > 0 {
-			return d.Inserted.Image.Size, nil
-		}
-	}
-	return 0, fmt.Errorf("qemu does not have the drive %s", drive)
+func (v *VM) request(ctx context.Context, p *process, f func(q monitor.Monitor, status monitor.Status) error) error {
+	return v.controlUntil(ctx, p, p.Monitor, f)
 }
 
 // tendDisks grows the disks with their claims until qemu ends. It also removes what a failed copy has left in qemu,

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/podspec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -129,29 +128,13 @@ func (v *VM) stopSignal() string {
 	return strings.TrimPrefix(cmp.Or(c.StopSignal, "SIGTERM"), "SIG")
 }
 
-// portValue matches the monitor's answer to the command "i".
-var portValue = regexp.MustCompile(`\] = 0x([0-9a-f]{2})\b`)
-
 // guestListens reports whether guest/run.sh waits for the stop signal.
 func (v *VM) guestListens(ctx context.Context) (bool, error) {
 	const (
-		readLineControl = "i /b 0x2fb" // a register of the second 16550 UART
-		relevant        = 0x8f         // the bits for the divisor latch, parity, stop bits and word length
-		eightNoneTwo    = 0x07
+		lineControl  = 0x2fb // a register of the second 16550 UART
+		relevant     = 0x8f  // the bits for the divisor latch, parity, stop bits and word length
+		eightNoneTwo = 0x07
 	)
-	conn, hangUp, err := dialMonitor(ctx, v.path(vmspec.Monitor))
-	if err != nil {
-		return false, err
-	}
-	defer hangUp()
-	if err := awaitPrompt(conn); err != nil {
-		return false, err
-	}
-	output, err := runCommand(conn, readLineControl)
-	match := portValue.FindSubmatch(output)
-	if match == nil {
-		return false, cmp.Or(err, fmt.Errorf("unexpected answer of the VM's monitor: %.500q", output))
-	}
-	value, err := strconv.ParseUint(string(match[1]), 16, 8)
+	value, err := monitor.Text(v.path(vmspec.Monitor)).ReadPort(ctx, lineControl)
 	return value&relevant == eightNoneTwo, err
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -70,10 +71,10 @@ func TestStoredFingerprintWithOtherNomad(t *testing.T) {
 	const tcgSum, kvmSum = "8c981505d4d2a9de4d78fb940a57f94885b1909692d408b24ebb4309716a6b18",
 		"0148dc557d21895a9618de16ff5e33e80b7915fa0f465d0bc1e7b3b43acbb63d"
 	kvm := strings.NewReplacer("tcg", "kvm").Replace
-	host, other := &guestCPU{Model: "host"}, &guestCPU{Model: "other"}
+	host, other := &monitor.CPU{Model: "host"}, &monitor.CPU{Model: "other"}
 	for name, c := range map[string]struct {
 		stored, args string
-		was, is      *guestCPU
+		was, is      *monitor.CPU
 		want         string
 	}{
 		"same":                {tcgSum, oldDriver + job, nil, host, ""},

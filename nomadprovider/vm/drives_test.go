@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -88,7 +89,8 @@ func launch(t *testing.T, dir, args string) *exec.Cmd {
 	socket := filepath.Join(dir, vmspec.Start)
 	qemu := exec.CommandContext(t.Context(), "qemu-system-x86_64", strings.Fields("-m 16 -display none -nodefaults "+
 		"-chardev socket,id=start,server=on,path="+vmspec.Start+
-		" -chardev socket,id=monitor,path="+vmspec.Monitor+asServer+" -monitor chardev:monitor"+args)...)
+		" -chardev socket,id=monitor,path="+vmspec.Monitor+asServer+" -monitor chardev:monitor"+
+		" -qmp unix:"+testSocket+asServer+args)...)
 	qemu.Dir = dir
 	succeed(t, os.RemoveAll(socket), qemu.Start())
 	t.Cleanup(func() { _ = qemu.Wait() })
@@ -108,7 +110,7 @@ func (v *testVM) awaitGuest() {
 	v.t.Helper()
 	waitUntil(v.t, "the guest runs", func() (runs bool) {
 		if p := v.process.Load(); p != nil {
-			succeed(v.t, v.control(p, func(_ *qmp, status string) error { runs = status == statusRunning; return nil }))
+			succeed(v.t, v.control(p, func(_ monitor.Monitor, status monitor.Status) error { runs = status == monitor.Running; return nil }))
 		}
 		return runs
 	})
@@ -161,14 +163,13 @@ func TestOpenedDriveIsChecked(t *testing.T) {
 	v := newTestVM(t, t.TempDir())
 	disk := writeOverlay(t, v.path(vmspec.RootDisk), "", "")
 	launch(t, v.dir, rootArgs)
-	conn, err := dial(t.Context(), v.path(vmspec.Start))
+	conn, err := monitor.Dial(t.Context(), v.path(vmspec.Start))
 	succeed(t, err)
 	defer conn.Close()
 	opened, err := os.Stat(disk)
 	waitUntil(t, "qemu has the disk", func() bool { return v.qemu().HasOpen(opened) && exists(v.path(vmspec.Control)) })
-	q, dialErr := dialQMP(t.Context(), v.path(vmspec.Control))
-	succeed(t, err, dialErr)
-	succeed(t, q.Close(), os.Remove(disk))
+	v.status()
+	succeed(t, err, os.Remove(disk))
 	writeOverlay(t, disk, "", "")
 	defer v.afterStart(t.Context(), v.qemu())()
 	v.wantEvent("root.qcow2 was replaced")
@@ -225,4 +226,24 @@ func FuzzQcow2Header(f *testing.F) {
 			t.Error("the image refers to another file")
 		}
 	})
+}
+
+// testSocket is a monitor of each qemu from [launch], which the agent does not use.
+const testSocket = "test.sock"
+
+// ask calls f with a connection to [testSocket].
+func (v *testVM) ask(f func(ctx context.Context, q monitor.Monitor) error) error {
+	waitUntil(v.t, "qemu listens", func() bool { return exists(v.path(testSocket)) })
+	ctx, cancel := context.WithCancel(v.t.Context())
+	defer cancel()
+	return f(ctx, monitor.New(ctx, v.path(testSocket)))
+}
+
+func (v *testVM) status() (status monitor.Status) {
+	v.t.Helper()
+	succeed(v.t, v.ask(func(ctx context.Context, q monitor.Monitor) (err error) {
+		status, err = q.Status(ctx)
+		return err
+	}))
+	return status
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -35,12 +36,12 @@ const crashedCode = 1
 // superviseCommand stops the container's command on request, and gives qemu the command's exit code, until ctx ends.
 // By itself, qemu exits with 0 whenever the guest shuts down, and Nomad would not restart an interrupted command.
 //
-// qemu's exit code is not always exact (see [exitCommand]), so the pod's status uses the exit code in [Exit.File].
+// qemu's exit code is not always exact (see [monitor.Monitor.Exit]), so the pod's status uses the exit code in [Exit.File].
 func (v *VM) superviseCommand(ctx context.Context) {
 	e := Exit{Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log}
 	for {
-		if v.process.Load() != nil {
-			if err := v.superviseProcess(ctx, e); err != nil && ctx.Err() == nil && !disconnected(err) {
+		if p := v.process.Load(); p != nil {
+			if err := v.superviseProcess(ctx, p, e); err != nil && ctx.Err() == nil && !monitor.Disconnected(err) {
 				e.Log.Warn("setting the exit code of a VM failed", "error", err)
 			}
 		}
@@ -51,37 +52,31 @@ func (v *VM) superviseCommand(ctx context.Context) {
 }
 
 // superviseProcess is [VM.superviseCommand] for one qemu process.
-func (v *VM) superviseProcess(ctx context.Context, e Exit) error {
+func (v *VM) superviseProcess(ctx context.Context, p *process, e Exit) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m, err := dialQMP(ctx, e.Monitor)
-	if err != nil {
-		return err
-	}
-	context.AfterFunc(ctx, func() { m.Close() })
-	id := v.socketID()
-	// From now on, qemu outlives its guest, even while the agent is down.
-	if err := m.run("set-action", map[string]any{"shutdown": "pause"}, nil); err != nil {
+	m, id := p.Monitor, v.socketID()
+	if err := m.OutliveGuest(ctx); err != nil {
 		return err
 	}
 	all.Go(func() { v.forwardStop(ctx, id, e) })
 	all.Go(func() { e.watchReport(ctx) })
-	all.Go(func() { e.collectReport(ctx, v.process.Load().program()) })
-	panicked, err := e.awaitEnd(m)
+	all.Go(func() { e.collectReport(ctx, p.program()) })
+	panicked, err := e.awaitEnd(ctx, m)
 	if err != nil {
 		return err
 	}
 	switch code := e.code(); {
 	case v.command.kill.Load() == id:
-		return m.exit(killedCode)
+		return m.Exit(ctx, killedCode)
 	case panicked:
-		return m.exit(crashedCode)
+		return m.Exit(ctx, crashedCode)
 	case code == nil:
-		return m.exit(suspendedCode)
+		return m.Exit(ctx, suspendedCode)
 	default:
-		return m.exit(int(*code))
+		return m.Exit(ctx, int(*code))
 	}
 }
 
@@ -161,30 +156,15 @@ func (e Exit) code() *int32 {
 }
 
 // awaitEnd waits until the guest has ended, or reboots after the end of its command.
-func (e Exit) awaitEnd(m *qmp) (panicked bool, err error) {
-	for ended := false; ; {
-		var guest struct{ Status string }
-		err := m.run("query-status", nil, &guest)
-		if err != nil || ended || guest.Status == "shutdown" || guest.Status == "guest-panicked" {
-			return m.seen["GUEST_PANICKED"], err
-		}
-		if err := m.awaitGuest("SHUTDOWN", "RESET"); err != nil {
-			return false, err
-		}
-		// In qemu 10, [exitCommand] also causes SHUTDOWN.
-		ended = m.seen["SHUTDOWN"] || e.code() != nil
-		delete(m.seen, "RESET")
-	}
-}
-
-// exit ends qemu with an exit code. An even code other than 0 is increased by 1.
-func (m *qmp) exit(code int) error {
-	if code == 0 {
-		return m.run("quit", nil, nil)
-	}
-	// In qemu 10, the device requests a shutdown, which would only pause the guest again.
-	if err := m.run("set-action", map[string]any{"shutdown": "poweroff"}, nil); err != nil {
-		return err
-	}
-	return m.run("human-monitor-command", map[string]any{"command-line": exitCommand(code)}, nil)
+func (e Exit) awaitEnd(ctx context.Context, m monitor.Monitor) (panicked bool, err error) {
+	resets := m.Count(monitor.WasReset)
+	err = m.Await(ctx, func() (bool, error) {
+		before := resets
+		resets = m.Count(monitor.WasReset)
+		// In qemu 10, a kill also causes the event of a shutdown.
+		ended := m.Count(monitor.PoweredOff) > 0 || resets > before && e.code() != nil
+		status, err := m.Status(ctx)
+		return ended || status == monitor.ShutDown || status == monitor.Panicked, err
+	}, monitor.PoweredOff, monitor.WasReset)
+	return m.Count(monitor.Crashed) > 0, err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -119,7 +120,7 @@ func commandVM(t *testing.T) *VM {
 		t.Fatal(err)
 	}
 	v.command.exists.Store(true)
-	v.process.Store(&process{})
+	v.process.Store(v.newProcess(t.Context(), &qemuproc.Process{}))
 	return v
 }
 

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -30,7 +31,7 @@ type fingerprint struct {
 	// Machine is the versioned machine type. It is missing in the memory of an earlier release.
 	Machine string `json:"machine,omitempty"`
 	// CPU is missing in the memory of an earlier release.
-	CPU *guestCPU `json:"cpu,omitempty"`
+	CPU *monitor.CPU `json:"cpu,omitempty"`
 	// Devices is a checksum of qemu's arguments.
 	Devices string `json:"devices"`
 	// Canonical is the checksum of their [canonicalArgs]. It is missing if it equals Devices, and in the memory of an
@@ -77,29 +78,26 @@ func argsOfDefinition(args []string, definition int) (kept []string) {
 }
 
 // fingerprint describes a VM whose guest does not run.
-func (v *VM) fingerprint(p *process, q *qmp, s *vmspec.Suspend) (f fingerprint, err error) {
-	var version struct {
-		Qemu struct{ Major, Minor, Micro int }
-	}
-	if err := q.run("query-version", nil, &version); err != nil {
-		return f, err
-	}
-	cpu, err := q.guestCPU()
+func (v *VM) fingerprint(p *process, q monitor.Monitor, s *vmspec.Suspend) (f fingerprint, err error) {
+	version, err := q.Version(p.ctx)
 	if err != nil {
 		return f, err
 	}
-	machine, err := q.machineType()
+	cpu, err := q.CPU(p.ctx)
+	if err != nil {
+		return f, err
+	}
+	machine, err := q.MachineType(p.ctx)
 	if err != nil {
 		return f, err
 	}
 	f, err = v.describe(p.Process, s)
-	f.CPU, f.Machine = cpu, machine
-	f.Qemu = fmt.Sprintf("%d.%d.%d", version.Qemu.Major, version.Qemu.Minor, version.Qemu.Micro)
+	f.Qemu, f.CPU, f.Machine = version, cpu, machine
 	return f, err
 }
 
 // fingerprints returns the fingerprint of a saved memory, and the one of the VM to compare it with.
-func (v *VM) fingerprints(p *process, q *qmp, s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
+func (v *VM) fingerprints(p *process, q monitor.Monitor, s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
 	if json.Unmarshal(saved, &then) != nil {
 		return then, now, errors.New("its description is damaged")
 	}
@@ -195,7 +193,7 @@ func (f fingerprint) compare(now fingerprint) error {
 	// The arguments name an emulated model. Versions of qemu give the same one other numbers.
 	case f.CPU != nil && f.CPU.Model != now.CPU.Model && (now.kvm || f.Qemu == now.Qemu):
 		return fmt.Errorf("the CPU model was %.100q, and is now %q", f.CPU.Model, now.CPU.Model)
-	case f.CPU != nil && !now.CPU.hasFeaturesOf(f.CPU):
+	case f.CPU != nil && !hasFeaturesOf(now.CPU, f.CPU):
 		return errors.New("the CPU lacks features that it had")
 	case f.Devices != now.Devices && cmp.Or(f.Canonical, f.Devices) != cmp.Or(now.Canonical, now.Devices):
 		return errors.New("the VM has other devices, or another amount of memory or CPUs")

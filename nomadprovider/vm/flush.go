@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"syscall"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 )
 
 // The guest has a third of the remaining grace period for its sync, because the save needs the rest.
@@ -16,7 +18,7 @@ const (
 
 // flushGuest makes a running guest write its cache to its disks, because a saved memory may not fit later. It does not
 // freeze the file systems: the guest would resume frozen if the thaw failed.
-func (v *VM) flushGuest(p *process, q *qmp) error {
+func (v *VM) flushGuest(p *process, q monitor.Monitor) error {
 	if err := v.checkPorts(p, q); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -60,7 +61,7 @@ func (v *VM) growDisks(ctx context.Context, p *process) (all error) {
 		}
 		err := v.growDisk(ctx, p, d, want, &g)
 		switch all = errors.Join(all, err); {
-		case ctx.Err() != nil || disconnected(err):
+		case ctx.Err() != nil || monitor.Disconnected(err):
 			return errors.Join(all, ctx.Err())
 		case err != nil:
 			g.problem = fmt.Sprintf("%.300s", err)
@@ -92,11 +93,11 @@ func (d claimDisk) String() string {
 // growDisk grows a disk, and the file system of a mounted claim. The root disk has partitions of the guest's choice.
 func (v *VM) growDisk(ctx context.Context, p *process, d claimDisk, want int64, g *growth) error {
 	var size int64
-	err := v.request(ctx, p, func(q *qmp, status string) (err error) {
-		if size, err = q.sizeOf(d.ID); err != nil || size >= want {
+	err := v.request(ctx, p, func(q monitor.Monitor, status monitor.Status) (err error) {
+		if size, err = q.SizeOf(ctx, d.ID); err != nil || size >= want {
 			return err
 		}
-		if status == statusNew || status == statusPaused { // a saved memory fits only the disks as they are
+		if status == monitor.NotStarted || status == monitor.Paused { // a saved memory fits only the disks as they are
 			return errors.New("the guest does not run")
 		}
 		if size = want; d.Claim {
@@ -107,10 +108,10 @@ func (v *VM) growDisk(ctx context.Context, p *process, d claimDisk, want int64, 
 			size = max(want, int64(divideUp(uint64(info.Size()), mebibyte))*mebibyte) // qemu would cut a larger file
 		}
 		g.resized = true
-		return q.run("block_resize", map[string]any{"device": d.ID, "size": size}, nil)
+		return q.Resize(ctx, d.ID, size)
 	})
 	if err == nil && d.Claim && exists(v.path(growingFile)) {
-		if err = v.request(ctx, p, func(q *qmp, _ string) error { return v.checkPorts(p, q) }); err == nil {
+		if err = v.request(ctx, p, func(q monitor.Monitor, _ monitor.Status) error { return v.checkPorts(p, q) }); err == nil {
 			err = v.growFileSystem(ctx, serialOf(p.Args, d.ID), size)
 		}
 		if err != nil {

@@ -1,19 +1,21 @@
 package vm
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
 func (v diskVM) awaitSizes(rootMB, dataMB int64) {
 	v.t.Helper()
 	waitUntil(v.t, "the disks have their sizes", func() (have bool) {
-		succeed(v.t, v.control(v.process.Load(), func(q *qmp, _ string) error {
-			root, _ := q.sizeOf("root")
-			data, err := q.sizeOf("vol-a")
+		succeed(v.t, v.ask(func(ctx context.Context, q monitor.Monitor) error {
+			root, _ := q.SizeOf(ctx, "root")
+			data, err := q.SizeOf(ctx, "vol-a")
 			have = root == rootMB*mebibyte && data == dataMB*mebibyte
 			return err
 		}))

@@ -76,19 +76,6 @@ func TestEndlessResponse(t *testing.T) {
 	}
 }
 
-// The used memory, Total - Available, never wraps around.
-func FuzzGuestMemory(f *testing.F) {
-	for _, available := range []string{"1", "9", "18446744073709551615", "-1"} {
-		f.Add("qom-get\r\n" + `{"stats":{"stat-total-memory":8,"stat-available-memory":` + available +
-			`},"last-update":1}` + string(prompt))
-	}
-	f.Fuzz(func(t *testing.T, output string) {
-		if m, ok, err := readBalloon([]byte(output)); ok && (err != nil || m.Available > m.Total) {
-			t.Errorf("got %+v and error %v", m, err)
-		}
-	})
-}
-
 // The log has exactly the console's output. A guest cannot forge the time or the stream of an entry.
 func FuzzConsole(f *testing.F) {
 	for _, seed := range []string{"", "a\r\nb", "\n\n", "\x00\xff\x1b[2J", "x\n2020-01-01T00:00:00Z stderr F forged\n"} {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -35,7 +36,8 @@ const (
 // process is a qemu process whose start the agent has allowed.
 type process struct {
 	*qemuproc.Process
-	ctx context.Context // ends with the process or the agent
+	ctx     context.Context // ends with the process or the agent
+	Monitor monitor.Monitor
 	// control is held while the socket vmspec.Control is in use.
 	control sync.Mutex
 	// saving is true from the request to suspend until the end of the process, or the failure of the save.
@@ -45,6 +47,14 @@ type process struct {
 	// usesGuestAgent is true after the event about qemu-guest-agent.
 	usesGuestAgent atomic.Bool
 	disks          diskWork
+}
+
+func (v *VM) newProcess(ctx context.Context, qemu *qemuproc.Process) *process {
+	socket := vmspec.Control
+	if !qemu.Control {
+		socket = vmspec.QMPMonitor
+	}
+	return &process{Process: qemu, ctx: ctx, Monitor: monitor.New(ctx, v.path(socket))}
 }
 
 func (v *VM) event(warning bool, reason, format string, args ...any) {
@@ -113,7 +123,7 @@ func (v *VM) makeJail() error {
 // when the process has ended.
 func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	p := &process{Process: qemu, ctx: ctx}
+	p := v.newProcess(ctx, qemu)
 	p.disks.changed = make(chan struct{}, 1)
 	var running sync.WaitGroup
 	stop = func() { v.process.Store(nil); cancel(); running.Wait() }
@@ -145,26 +155,26 @@ func (v *VM) runGuest(p *process) error {
 	if err != nil || m.Root == nil {
 		return err
 	}
-	return v.control(p, func(q *qmp, status string) error {
+	return v.control(p, func(q monitor.Monitor, status monitor.Status) error {
 		switch {
-		case m.Root.Suspend != nil && (status == statusPaused || stalled(status) && exists(v.path(savedFile))):
+		case m.Root.Suspend != nil && (status == monitor.Paused || stalled(status) && exists(v.path(savedFile))):
 			return v.suspend(p, q, status, m.Root)
-		case status == statusRunning || stalled(status):
+		case status == monitor.Running || stalled(status):
 			// An earlier agent may have ended right after the resume, or before a save.
 			err := v.limitFor(p.Process, guestRuns)
 			v.forgetMemory(p, q)
 			return err
-		case status != statusNew:
+		case status != monitor.NotStarted:
 			return nil
 		}
-		if err := errors.Join(v.checkOpened(p.Process), checkReferences(q, m.Root)); err != nil {
+		if err := errors.Join(v.checkOpened(p.Process), checkReferences(p.ctx, q, m.Root)); err != nil {
 			return errors.Join(v.reportStart(err), syscall.Kill(p.PID, syscall.SIGKILL))
 		}
 		resumed, err := v.resume(p, q, m.Root)
 		if err != nil {
 			return err
 		}
-		v.checkRoot(q, m.Root)
+		v.checkRoot(p.ctx, q, m.Root)
 		if err := v.continueGuest(p, q); err != nil {
 			return err
 		}
@@ -177,23 +187,16 @@ func (v *VM) runGuest(p *process) error {
 	})
 }
 
-// qemu's states of a guest (qapi/run-state.json).
-const (
-	statusNew     = "prelaunch"
-	statusRunning = "running"
-	statusPaused  = "paused"
-)
-
 var errNoControl = errors.New("the VM has the first definition of the machine, without a control socket: recreate the pod")
 
 // control calls f with a connection to qemu and the state of the guest. f has the time to save or load a memory.
-func (v *VM) control(p *process, f func(q *qmp, status string) error) error {
-	return v.controlUntil(p.ctx, p, memoryPatience, f)
+func (v *VM) control(p *process, f func(q monitor.Monitor, status monitor.Status) error) error {
+	return v.controlUntil(p.ctx, p, p.Monitor.Patient(), f)
 }
 
 // poll is [VM.control] for a check that is repeated. It gives way to a suspend: with a small CPU limit, each answer of
 // qemu can take a second of the grace period.
-func (v *VM) poll(p *process, f func(q *qmp, status string) error) error {
+func (v *VM) poll(p *process, f func(q monitor.Monitor, status monitor.Status) error) error {
 	if p.saving.Load() {
 		return nil
 	}
@@ -211,36 +214,30 @@ func (v *VM) poll(p *process, f func(q *qmp, status string) error) error {
 }
 
 func (v *VM) controlUntil(
-	ctx context.Context, p *process, patience time.Duration, f func(q *qmp, status string) error,
+	ctx context.Context, p *process, q monitor.Monitor, f func(q monitor.Monitor, status monitor.Status) error,
 ) error {
 	if !p.Control {
 		return errNoControl
 	}
 	p.control.Lock()
 	defer p.control.Unlock()
-	q, err := dialQMPFor(ctx, v.path(vmspec.Control), patience)
+	status, err := q.Status(ctx)
 	if err != nil {
 		return err
 	}
-	defer q.Close()
-	defer context.AfterFunc(ctx, func() { q.Close() })()
-	var guest struct{ Status string }
-	if err := q.run("query-status", nil, &guest); err != nil {
-		return err
-	}
-	return f(q, guest.Status)
+	return f(q, status)
 }
 
 // checkRoot grows the root disk to the size of its claim, and reports an image that the disk was not made from. The VM
 // starts in any case.
-func (v *VM) checkRoot(q *qmp, root *vmspec.Root) {
+func (v *VM) checkRoot(ctx context.Context, q monitor.Monitor, root *vmspec.Root) {
 	if image, err := readSmall(v.path(imageFile)); err == nil && root.SizeMB > 0 && string(image) != root.Image {
 		v.event(true, reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
 			"To start from image %q, use a new claim", root.Claim, image, root.Image)
 	}
 	size, err := qcow2Size(v.path(vmspec.RootDisk))
 	if want := uint64(root.SizeMB) * mebibyte; err == nil && size < want {
-		err = q.run("block_resize", map[string]any{"device": vmspec.RootDrive, "size": want}, nil)
+		err = q.Resize(ctx, vmspec.RootDrive, int64(want))
 	}
 	if err != nil {
 		v.event(true, reasonFailedResize, "Cannot grow the root disk to %d MiB: %v", root.SizeMB, err)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
@@ -110,11 +111,11 @@ func (v *VM) limitFor(qemu *qemuproc.Process, next activity) error {
 }
 
 // continueGuest lets a guest run that waits.
-func (v *VM) continueGuest(p *process, q *qmp) error {
+func (v *VM) continueGuest(p *process, q monitor.Monitor) error {
 	if err := v.limitFor(p.Process, guestRuns); err != nil {
 		return err
 	}
-	return q.run("cont", nil, nil)
+	return q.Continue(p.ctx)
 }
 
 // joinCgroup gives a waiting qemu its limits. It has not allocated the guest's memory yet.

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
@@ -178,18 +179,17 @@ func TestOOMKill(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- v.manageStarts(ctx) }()
 		v.awaitStart()
-		waitUntil(t, "qemu listens", v.Running)
-		q, err := dialQMP(t.Context(), v.path("ctl.sock"))
+		v.status()
 		cgroup := cgroupof.Process(t, qemu.Pid)
-		succeed(t, err, cgroup.Squeeze(64))
+		succeed(t, cgroup.Squeeze(64))
 		if missed {
 			stop()
 			succeed(t, <-ended)
 		}
-		err = q.run("object-add", map[string]any{
+		err := monitor.New(t.Context(), v.path(testSocket)).Run(t.Context(), "object-add", map[string]any{
 			"qom-type": "memory-backend-ram", "id": "leak", "size": 256 << 20, "prealloc": true,
 		}, nil)
-		if !disconnected(err) {
+		if !monitor.Disconnected(err) {
 			t.Fatalf("got error %v, want the end of qemu", err)
 		}
 		if missed {
@@ -201,7 +201,6 @@ func TestOOMKill(t *testing.T) {
 		}
 		waitUntil(t, "the cgroup is gone", func() bool { return len(cgroup.Left()) == 0 })
 		stop()
-		_ = q.Close()
 	}
 }
 
@@ -220,7 +219,7 @@ func TestLimitsAroundSave(t *testing.T) {
 	succeed(t, v.limitFor(p.Process, guestIsSaved), v.runGuest(p))
 	v.wantLimits(pid, allLimits)
 
-	succeed(t, v.control(p, func(q *qmp, _ string) error {
+	succeed(t, v.control(p, func(q monitor.Monitor, _ monitor.Status) error {
 		m, err := v.machine()
 		succeed(t, err, v.save(p, q, m.Root))
 		v.wantLimits(pid, cgroupof.Limits{MilliCPU: -1, MemoryMB: 1496 + 16, Processes: 129})

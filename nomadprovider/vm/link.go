@@ -8,6 +8,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 )
 
@@ -93,7 +94,7 @@ func (v *VM) connectProgram(p *process) {
 	var announce, warn sync.Once
 	for begun := (time.Time{}); timeutil.Sleep(p.ctx, time.Until(begun.Add(retryPause))); {
 		begun = time.Now()
-		port, err := dial(p.ctx, v.path(guestapi.Socket))
+		port, err := monitor.Dial(p.ctx, v.path(guestapi.Socket))
 		if err != nil {
 			continue // qemu starts or ends
 		}
@@ -119,11 +120,11 @@ func (v *VM) watchPorts(p *process) {
 	for p.ctx.Err() == nil {
 		if session, _, _ := p.link.state(); session == nil {
 			// After an error, the next round tries again.
-			_ = v.poll(p, func(q *qmp, status string) error {
-				if status == statusNew { // a memory may be about to be loaded
+			_ = v.poll(p, func(q monitor.Monitor, status monitor.Status) error {
+				if status == monitor.NotStarted { // a memory may be about to be loaded
 					return nil
 				}
-				program, guestAgent, err := openPorts(p, q)
+				program, guestAgent, err := openPorts(p.ctx, p, q)
 				if guestAgent && !program {
 					v.announceGuestAgent(p)
 				}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -23,9 +23,11 @@ func (v *VM) otherMachineType(ctx context.Context, qemu *qemuproc.Process) (name
 	if err != nil {
 		return ""
 	}
-	p := &process{Process: qemu, ctx: ctx}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	p := v.newProcess(ctx, qemu)
 	for {
-		err := v.control(p, func(q *qmp, _ string) error {
+		err := v.control(p, func(q monitor.Monitor, _ monitor.Status) error {
 			name = v.machineTypeFor(p, q, m.Root.Suspend, saved)
 			return nil
 		})
@@ -39,7 +41,7 @@ func (v *VM) otherMachineType(ctx context.Context, qemu *qemuproc.Process) (name
 	}
 }
 
-func (v *VM) machineTypeFor(p *process, q *qmp, s *vmspec.Suspend, saved []byte) string {
+func (v *VM) machineTypeFor(p *process, q monitor.Monitor, s *vmspec.Suspend, saved []byte) string {
 	then, now, err := v.fingerprints(p, q, s, saved)
 	if err != nil || slices.Contains(p.Args, now.Machine) || slices.Contains(p.Args, "type="+now.Machine) {
 		return "" // the job has chosen the version
@@ -54,17 +56,8 @@ func (v *VM) machineTypeFor(p *process, q *qmp, s *vmspec.Suspend, saved []byte)
 		return ""
 	}
 	now.Machine, now.CPU = then.Machine, then.CPU // the CPU depends on the type
-	type machine struct{ Name string }
-	var known []machine
-	if then.compare(now) != nil || q.run("query-machines", nil, &known) != nil ||
-		!slices.Contains(known, machine{then.Machine}) {
+	if known, err := q.HasMachineType(p.ctx, then.Machine); err != nil || !known || then.compare(now) != nil {
 		return ""
 	}
 	return then.Machine
-}
-
-// machineType returns the versioned name of the machine type.
-func (m *qmp) machineType() (name string, err error) {
-	err = m.run("qom-get", map[string]any{"path": "/machine", "property": "type"}, &name)
-	return strings.TrimSuffix(name, "-machine"), err
 }

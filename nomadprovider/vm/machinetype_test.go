@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -96,12 +97,12 @@ func TestRespell(t *testing.T) {
 
 // These are the model max of qemu 7.2 and of qemu 10. With KVM, other numbers mean another CPU.
 func TestCPUOfOtherQemu(t *testing.T) {
-	then := fingerprint{Qemu: "7.2.22", CPU: &guestCPU{"family 15 model 107", map[string]uint64{"7.0.EBX": 1<<22 | 8}}}
+	then := fingerprint{Qemu: "7.2.22", CPU: &monitor.CPU{Model: "family 15 model 107", Features: map[string]uint64{"7.0.EBX": 1<<22 | 8}}}
 	for _, c := range []struct {
 		features  uint64
 		kvm, fits bool
 	}{{8, false, true}, {0, false, false}, {8, true, false}} {
-		cpu := &guestCPU{"family 6 model 6", map[string]uint64{"7.0.EBX": c.features}}
+		cpu := &monitor.CPU{Model: "family 6 model 6", Features: map[string]uint64{"7.0.EBX": c.features}}
 		if err := then.compare(fingerprint{Qemu: "10.0.13", CPU: cpu, kvm: c.kvm}); (err == nil) != c.fits {
 			t.Errorf("%+v: got error %v", c, err)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -29,11 +30,7 @@ var drivers = map[string]func(ctx context.Context, socket string) error{
 		return errors.Join(err, conn.Close())
 	},
 	"QMP": func(ctx context.Context, socket string) error { // the client that controls the real qemu
-		q, err := dialQMP(ctx, socket)
-		if err != nil {
-			return err
-		}
-		return errors.Join(q.run("system_powerdown", nil, nil), q.Close())
+		return monitor.New(ctx, socket).Run(ctx, "system_powerdown", nil, nil)
 	},
 	"bare QMP": func(_ context.Context, socket string) error { // without IDs and line breaks
 		conn, err := net.Dial("unix", socket)

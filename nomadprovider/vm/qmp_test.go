@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -17,11 +18,11 @@ func TestResponseForKilledAgent(t *testing.T) {
 	v := newTestVM(t, t.TempDir())
 	qemu := launch(t, v.dir, rootArgs+memoryArgs)
 	succeed(t, v.Prepare(t.Context(), suspendsIn(v.claim)), v.beforeStart(v.qemu()))
-	start, err := dial(t.Context(), v.path(vmspec.Start))
+	start, err := monitor.Dial(t.Context(), v.path(vmspec.Start))
 	succeed(t, err)
 	defer start.Close()
 	waitUntil(t, "qemu listens", func() bool { return exists(v.path(vmspec.Control)) })
-	killed, err := dialQMP(t.Context(), v.path(vmspec.Control))
+	killed, err := monitor.Dial(t.Context(), v.path(vmspec.Control))
 	pipe := v.path("pipe")
 	succeed(t, err, syscall.Mkfifo(pipe, 0o600))
 	sockets := func() (list []string) {
@@ -35,7 +36,8 @@ func TestResponseForKilledAgent(t *testing.T) {
 	}
 
 	// This request lasts until the pipe is read.
-	_, err = fmt.Fprintf(killed, `{"execute":"pmemsave","arguments":{"val":0,"size":4194304,"filename":%q}}`, pipe)
+	_, err = fmt.Fprintf(killed, `{"execute":"qmp_capabilities"}`+
+		`{"execute":"pmemsave","arguments":{"val":0,"size":4194304,"filename":%q}}`, pipe)
 	succeed(t, err)
 	dump, err := os.Open(pipe)
 	before := sockets()

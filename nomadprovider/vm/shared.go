@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -23,25 +24,12 @@ func blocked(request context.Context, err error) bool {
 
 // checkReferences returns an error if a qcow2 file in [vmspec.State] has made qemu open another file. Another machine
 // can change a header on a shared volume just while qemu reads it, so only qemu knows. The guest must not have run.
-func checkReferences(q *qmp, root *vmspec.Root) error {
+func checkReferences(ctx context.Context, q monitor.Monitor, root *vmspec.Root) error {
 	if !podmount.IsShared(root.Persistent) {
 		return nil
 	}
-	var drives []struct {
-		Device   string
-		Inserted struct {
-			Depth int `json:"backing_file_depth"`
-			Image struct {
-				Details struct {
-					Data struct {
-						File string `json:"data-file"`
-					}
-				} `json:"format-specific"`
-			}
-			Node string `json:"node-name"`
-		}
-	}
-	if err := q.run("query-block", nil, &drives); err != nil {
+	drives, err := q.Drives(ctx)
+	if err != nil {
 		return err
 	}
 	for _, d := range drives {
@@ -51,7 +39,7 @@ func checkReferences(q *qmp, root *vmspec.Root) error {
 		} else if d.Device != vmspec.RootDrive {
 			continue
 		}
-		if d.Inserted.Depth > 0 || d.Inserted.Image.Details.Data.File != "" {
+		if d.HasOtherFiles() {
 			return fmt.Errorf("%s referred to another file when qemu opened it", filepath.Base(file))
 		}
 	}

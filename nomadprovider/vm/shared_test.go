@@ -1,9 +1,12 @@
 package vm
 
 import (
+	"context"
+	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -27,17 +30,13 @@ func TestReferencesOfSharedDisks(t *testing.T) {
 			qemuImg(t, "create", "-f", "qcow2", "-o", tc.header+outside, v.path(tc.file), "1M")
 			launch(t, v.dir, rootArgs+tc.args+memoryArgs+tc.args)
 			waitUntil(t, "qemu starts", func() bool {
-				conn, err := dial(t.Context(), v.path(vmspec.Start))
+				conn, err := monitor.Dial(t.Context(), v.path(vmspec.Start))
 				return err == nil && conn.Close() == nil
 			})
-			var q *qmp
-			waitUntil(t, "qemu answers", func() bool {
-				var err error
-				q, err = dialQMP(t.Context(), v.path(vmspec.Control))
-				return err == nil
+			err := v.ask(func(ctx context.Context, q monitor.Monitor) error {
+				return checkReferences(ctx, q, &vmspec.Root{Persistent: podmount.NFS{}.ID()})
 			})
-			defer q.Close()
-			if err := checkReferences(q, &vmspec.Root{Persistent: podmount.NFS{}.ID()}); (err != nil) != tc.refused {
+			if (err != nil) != tc.refused || err != nil && !strings.Contains(err.Error(), "another file") {
 				t.Errorf("got %v", err)
 			}
 		})

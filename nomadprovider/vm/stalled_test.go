@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
@@ -82,13 +83,7 @@ func TestSleepingGuestIsSuspended(t *testing.T) {
 	}
 	v := start()
 	v.awaitConsole()
-	waitUntil(t, "the guest sleeps", func() (asleep bool) {
-		succeed(t, v.control(v.process.Load(), func(_ *qmp, status string) error {
-			asleep = status == statusAsleep
-			return nil
-		}))
-		return asleep
-	})
+	waitUntil(t, "the guest sleeps", func() bool { return v.status() == monitor.Asleep })
 	succeed(t, v.Stop(t.Context(), true))
 	v.wantEvent(reasonSuspended)
 	v.awaitExit()

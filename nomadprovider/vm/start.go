@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -140,7 +141,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 		v.startLog()
 		v.reportUserData()
 	}
-	conn, err := dial(ctx, v.path(vmspec.Start))
+	conn, err := monitor.Dial(ctx, v.path(vmspec.Start))
 	if err != nil {
 		return nil // qemu has ended
 	}

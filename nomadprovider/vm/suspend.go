@@ -2,16 +2,13 @@ package vm
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
-	"io"
-	"net"
 	"os"
 	"syscall"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -51,7 +48,7 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 	}
 	go func() {
 		v.endDiskWork(p)
-		err := v.control(p, func(q *qmp, status string) error { return v.suspend(p, q, status, m.Root) })
+		err := v.control(p, func(q monitor.Monitor, status monitor.Status) error { return v.suspend(p, q, status, m.Root) })
 		if err != nil && p.ctx.Err() == nil {
 			v.log.Warn("suspending VM failed", "error", err)
 		}
@@ -78,25 +75,24 @@ func (v *VM) stopAfterTakeover(ctx context.Context) {
 }
 
 // suspend saves the memory and ends qemu. If the save fails, it shuts the guest down.
-func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error {
+func (v *VM) suspend(p *process, q monitor.Monitor, status monitor.Status, root *vmspec.Root) error {
 	p.saving.Store(true)
 	var unflushed error
-	if status == statusIOError {
+	if status == monitor.IOError {
 		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
 	}
-	if status == statusRunning {
+	if status == monitor.Running {
 		unflushed = v.flushGuest(p, q)
-		var guest struct{ Status string }
-		if err := q.run("query-status", nil, &guest); err != nil {
+		var err error
+		if status, err = q.Status(p.ctx); err != nil {
 			return err
 		}
-		status = guest.Status
 	}
 	exit, err := statFile(v.path(vmspec.Exit))
 	hasCommand := err == nil
 	switch {
-	case status == statusNew: // the guest has not run, so a saved memory stays valid
-	case hasCommand && exit.Size() > 0, status == "shutdown", status == "guest-panicked": // the guest ends by itself
+	case status == monitor.NotStarted: // the guest has not run, so a saved memory stays valid
+	case hasCommand && exit.Size() > 0, status == monitor.ShutDown, status == monitor.Panicked: // the guest ends by itself
 		p.saving.Store(false)
 		return nil
 	default:
@@ -110,22 +106,22 @@ func (v *VM) suspend(p *process, q *qmp, status string, root *vmspec.Root) error
 		v.event(false, reasonSuspended, "Saved the VM's memory in claim %s", root.Claim)
 	}
 	if hasCommand {
-		err = q.run("human-monitor-command", map[string]any{"command-line": exitCommand(suspendedCode)}, nil)
+		err = q.Exit(p.ctx, suspendedCode)
 	} else {
-		err = q.run("quit", nil, nil)
+		err = q.Exit(p.ctx, 0)
 	}
-	if disconnected(err) {
+	if monitor.Disconnected(err) {
 		return nil
 	}
 	return err
 }
 
 // save stops the guest and saves its memory. It repeats an interrupted save.
-func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
+func (v *VM) save(p *process, q monitor.Monitor, root *vmspec.Root) error {
 	if err := v.limitFor(p.Process, guestIsSaved); err != nil {
 		v.log.Warn("lifting limits of VM for its save failed", "error", err) // it may succeed within them
 	}
-	if err := q.stopAwake(); err != nil { // also flushes the disks
+	if err := q.Stop(p.ctx); err != nil { // also flushes the disks
 		return err
 	}
 	if exists(v.path(savedFile)) {
@@ -135,7 +131,7 @@ func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
 		return err
 	}
 	// The second stop flushes the snapshot. qemu then writes nothing more, so the fingerprint stays valid.
-	if err := errors.Join(q.snapshot("delete"), q.snapshot("save"), q.run("stop", nil, nil)); err != nil {
+	if err := errors.Join(snapshot(p, monitor.Delete), snapshot(p, monitor.Save), q.Stop(p.ctx)); err != nil {
 		return err
 	}
 	if err := v.settleDisks(p); err != nil {
@@ -152,8 +148,8 @@ func (v *VM) save(p *process, q *qmp, root *vmspec.Root) error {
 }
 
 // giveUpSave lets the guest shut down after a failed save.
-func (v *VM) giveUpSave(p *process, q *qmp, cause error) error {
-	if disconnected(cause) || p.ctx.Err() != nil {
+func (v *VM) giveUpSave(p *process, q monitor.Monitor, cause error) error {
+	if monitor.Disconnected(cause) || p.ctx.Err() != nil {
 		return nil // the next start finds unfinishedFile
 	}
 	p.saving.Store(false)
@@ -199,7 +195,7 @@ func (v *VM) makeMemoryDisk(needed bool) error {
 
 // resume loads the saved memory, if there is one and it fits. Otherwise, the guest is ready to boot. In both cases, the
 // memory is no longer valid afterwards.
-func (v *VM) resume(p *process, q *qmp, root *vmspec.Root) (resumed bool, err error) {
+func (v *VM) resume(p *process, q monitor.Monitor, root *vmspec.Root) (resumed bool, err error) {
 	if exists(v.path(savedFile)) {
 		saved, unfit := readSmall(v.path(savedFile))
 		if err := errors.Join(remove(v.path(unfinishedFile)),
@@ -209,7 +205,7 @@ func (v *VM) resume(p *process, q *qmp, root *vmspec.Root) (resumed bool, err er
 		if unfit == nil {
 			unfit = v.load(p, q, root, saved)
 		}
-		if unfit == nil || disconnected(unfit) {
+		if unfit == nil || monitor.Disconnected(unfit) {
 			return unfit == nil, unfit
 		}
 		v.event(true, reasonFailedResume, "The VM boots from its disk, because its saved memory does not fit: %v", unfit)
@@ -220,11 +216,11 @@ func (v *VM) resume(p *process, q *qmp, root *vmspec.Root) (resumed bool, err er
 		return false, nil
 	}
 	// qemu may have a part of the memory.
-	return false, errors.Join(os.RemoveAll(resumedMark(v.archive)), q.run("system_reset", nil, nil))
+	return false, errors.Join(os.RemoveAll(resumedMark(v.archive)), q.Reset(p.ctx))
 }
 
 // load loads the memory, and leaves marks with which [syncGuest] brings the guest up to date.
-func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
+func (v *VM) load(p *process, q monitor.Monitor, root *vmspec.Root, saved []byte) error {
 	if root.Suspend == nil {
 		return errors.New("the pod no longer asks for suspend")
 	}
@@ -235,7 +231,7 @@ func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
 	if err := then.compare(now); err != nil {
 		return err
 	}
-	if err := q.snapshot("load"); err != nil {
+	if err := snapshot(p, monitor.Load); err != nil {
 		return err
 	}
 	return errors.Join(os.WriteFile(resumedMark(v.archive), []byte(root.Suspend.DHCP), 0o600),
@@ -243,19 +239,19 @@ func (v *VM) load(p *process, q *qmp, root *vmspec.Root, saved []byte) error {
 }
 
 // forgetMemory deletes the snapshot while the guest runs, because it takes space and contains Secrets.
-func (v *VM) forgetMemory(p *process, q *qmp) {
+func (v *VM) forgetMemory(p *process, q monitor.Monitor) {
 	err := remove(v.path(unfinishedFile))
 	if p.Uses(vmspec.MemoryDisk) {
-		err = errors.Join(err, q.snapshot("delete"), v.emptyMemoryDisk(q))
+		err = errors.Join(err, snapshot(p, monitor.Delete), v.emptyMemoryDisk(p, q))
 	}
-	if err != nil && !disconnected(err) {
+	if err != nil && !monitor.Disconnected(err) {
 		v.log.Warn("deleting saved memory of VM failed", "error", err)
 	}
 }
 
 // emptyMemoryDisk frees the space of a memory that was loaded. qcow2 keeps it after the end of the disk, even without
 // the snapshot. So the disk grows over it, and shrinks again.
-func (v *VM) emptyMemoryDisk(q *qmp) error {
+func (v *VM) emptyMemoryDisk(p *process, q monitor.Monitor) error {
 	const gap = clusterSize / 8 * clusterSize // the memory begins with the next L2 table
 	disk := v.path(vmspec.MemoryDisk)
 	info, statErr := statFile(disk)
@@ -264,44 +260,11 @@ func (v *VM) emptyMemoryDisk(q *qmp) error {
 		return err
 	}
 	resize := func(size uint64) error {
-		return q.run("block_resize", map[string]any{"node-name": vmspec.MemoryNode, "size": size}, nil)
+		return q.ResizeNode(p.ctx, vmspec.MemoryNode, int64(size))
 	}
 	return errors.Join(resize((size+gap+uint64(info.Size()))/mebibyte*mebibyte), resize(mebibyte))
 }
 
-// snapshot saves, loads or deletes the snapshot of vmspec.MemoryDisk, and waits for the result. To delete a snapshot
-// that does not exist is no error.
-func (m *qmp) snapshot(action string) error {
-	id := "job-" + rand.Text() // an earlier agent may have left its job behind
-	arguments := map[string]any{"job-id": id, "tag": snapshotTag, "devices": []string{vmspec.MemoryNode}}
-	if action != "delete" {
-		arguments["vmstate"] = vmspec.MemoryNode
-	}
-	if err := m.run("snapshot-"+action, arguments, nil); err != nil {
-		return err
-	}
-	for {
-		var jobs []struct{ ID, Status, Error string }
-		if err := m.run("query-jobs", nil, &jobs); err != nil {
-			return err
-		}
-		for _, job := range jobs {
-			switch {
-			case job.ID != id || job.Status != "concluded":
-			case job.Error != "":
-				return fmt.Errorf("%s the snapshot: %s", action, job.Error)
-			default:
-				return nil
-			}
-		}
-		if err := m.await("JOB_STATUS_CHANGE"); err != nil {
-			return err
-		}
-	}
-}
-
-// disconnected reports whether an error means that qemu has ended.
-func disconnected(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) ||
-		errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
+func snapshot(p *process, action monitor.SnapshotAction) error {
+	return p.Monitor.Patient().Snapshot(p.ctx, action, vmspec.MemoryNode, snapshotTag)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -95,6 +96,9 @@ func (v *VM) Run(ctx context.Context, hasCommand bool) {
 
 // Running reports whether qemu is running.
 func (v *VM) Running() bool {
+	if v.process.Load() != nil {
+		return true
+	}
 	conn, err := net.Dial("unix", v.path(vmspec.Monitor))
 	if err != nil {
 		return false
@@ -140,16 +144,25 @@ func (v *VM) Kill(ctx context.Context) error {
 	return err
 }
 
+// Memory has MemTotal and MemAvailable from the guest's /proc/meminfo, in bytes.
+type Memory struct{ Total, Available uint64 }
+
 // Inspect returns qemu's process ID and the guest's memory statistics. The statistics are nil if the guest reports
 // none.
 func (v *VM) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
 	ctx, cancel := context.WithTimeout(ctx, monitorPatience)
 	defer cancel()
-	pid, m, err = inspectVM(ctx, v.path(vmspec.Monitor))
-	if p := v.process.Load(); pid == 0 && p != nil { // with a small CPU limit, qemu accepts connections late
+	var reported *monitor.Memory
+	p := v.process.Load()
+	if p != nil && p.Control {
+		reported, err = p.Monitor.GuestMemory(ctx)
+	} else {
+		pid, reported, err = monitor.Text(v.path(vmspec.Monitor)).Inspect(ctx)
+	}
+	if p != nil {
 		pid = p.PID
 	}
-	return pid, m, err
+	return pid, (*Memory)(reported), err
 }
 
 // consoleRetry is the pause after a failed copy of the console.

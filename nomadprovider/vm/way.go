@@ -5,12 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -129,11 +128,11 @@ func (v *VM) announceGuestAgent(p *process) {
 
 // checkPorts returns an error at once if the guest has opened no way. Call it before [VM.way] while you hold the
 // control socket, because the way can depend on qemu's answer.
-func (v *VM) checkPorts(p *process, q *qmp) error {
+func (v *VM) checkPorts(p *process, q monitor.Monitor) error {
 	if session, _, _ := p.program().state(); session != nil {
 		return nil
 	}
-	program, guestAgent, err := openPorts(p, q)
+	program, guestAgent, err := openPorts(p.ctx, p, q)
 	if err == nil && !program && !guestAgent {
 		return errNoPorts
 	}
@@ -141,21 +140,14 @@ func (v *VM) checkPorts(p *process, q *qmp) error {
 }
 
 // openPorts asks qemu which ports the guest has opened, and tells the link.
-func openPorts(p *process, q *qmp) (program, guestAgent bool, err error) {
-	type device struct {
-		Filename string
-		Open     bool `json:"frontend-open"`
-	}
-	var devices []device
-	if err := q.run("query-chardev", nil, &devices); err != nil {
+func openPorts(ctx context.Context, p *process, q monitor.Monitor) (program, guestAgent bool, err error) {
+	ports, err := q.Ports(ctx)
+	if err != nil {
 		return false, false, err
 	}
-	open := func(socket string) bool {
-		return slices.ContainsFunc(devices, func(d device) bool { return d.Open && strings.Contains(d.Filename, socket) })
-	}
-	program = open(guestapi.Socket)
+	program = ports.IsOpen(guestapi.Socket)
 	p.program().setAbsent(!program)
-	return program, open(vmspec.GuestAgent), nil
+	return program, ports.IsOpen(vmspec.GuestAgent), nil
 }
 
 var errNoPorts = errors.New(

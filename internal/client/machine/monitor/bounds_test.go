@@ -1,4 +1,4 @@
-package vm
+package monitor
 
 import (
 	"context"
@@ -8,12 +8,12 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -42,6 +42,9 @@ func brokenMonitor(t *testing.T, socket string, answers int, noise string) *atom
 			}
 			fmt.Fprintf(conn, `{"id":%q,"return":{}}`, request.ID)
 		}
+		if answers > 1 && !strings.HasSuffix(socket, vmspec.Monitor) {
+			_, _ = conn.Read(make([]byte, 512)) // the noise must meet a request, which would otherwise connect again
+		}
 		for err == nil && noise != "" {
 			_, err = io.WriteString(conn, noise)
 			sent.Add(int64(len(noise)))
@@ -52,37 +55,37 @@ func brokenMonitor(t *testing.T, socket string, answers int, noise string) *atom
 
 // Each reader gives up on a qemu that floods it or is silent, at each step, although its context goes on.
 func TestReadersOfQemuHaveBounds(t *testing.T) {
-	defer func(old time.Duration) { requestPatience = old }(requestPatience)
+	defer func(old time.Duration) { RequestPatience = old }(RequestPatience)
 	event := `{"event":"A","data":"` + strings.Repeat("a", 64<<10) + `"}`
 	for name, reader := range map[string]struct {
 		socket string
 		steps  int
-		read   func(context.Context, *VM) error
+		read   func(ctx context.Context, socket string) error
 	}{
-		"button": {vmspec.Monitor, 2, func(ctx context.Context, v *VM) error { return v.PressPowerButton(ctx) }},
-		"metrics": {vmspec.Monitor, 3, func(ctx context.Context, v *VM) error {
-			_, _, err := inspectVM(ctx, v.path(vmspec.Monitor))
+		"button": {vmspec.Monitor, 2, func(ctx context.Context, s string) error { return Text(s).Send(ctx, PowerButton) }},
+		"metrics": {vmspec.Monitor, 3, func(ctx context.Context, s string) error {
+			_, _, err := Text(s).Inspect(ctx)
 			return err
 		}},
-		"signal": {vmspec.Monitor, 2, func(ctx context.Context, v *VM) error { _, err := v.guestListens(ctx); return err }},
-		"poll": {vmspec.Control, 4, func(ctx context.Context, v *VM) error {
-			p := &process{Process: &qemuproc.Process{Control: true}, ctx: ctx}
-			return v.poll(p, func(q *qmp, _ string) error { return q.await("B") })
+		"signal": {vmspec.Monitor, 2, func(ctx context.Context, s string) error {
+			_, err := Text(s).ReadPort(ctx, 0)
+			return err
 		}},
-		"exit code": {vmspec.QMPMonitor, 3, func(ctx context.Context, v *VM) error {
-			return v.superviseProcess(ctx, Exit{Monitor: v.path(vmspec.QMPMonitor)})
+		"job": {vmspec.Control, 4, func(ctx context.Context, s string) error {
+			return New(ctx, s).Snapshot(ctx, Save, "node", "tag")
 		}},
+		"exit code": {vmspec.Control, 4, func(ctx context.Context, s string) error { return New(ctx, s).Exit(ctx, 1) }},
 	} {
 		for answers := range reader.steps {
 			for noise, patience := range map[string]time.Duration{"": 50 * time.Millisecond, event: time.Hour} {
 				if answers == 0 && noise != "" {
 					noise = strings.Repeat(" ", 4096)
 				}
-				v := &VM{dir: taskDir(t), record: testRecord(t)}
-				sent := brokenMonitor(t, v.path(reader.socket), answers, noise)
-				requestPatience = patience
+				socket := filepath.Join(t.TempDir(), reader.socket)
+				sent := brokenMonitor(t, socket, answers, noise)
+				RequestPatience = patience
 				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-				err := reader.read(ctx, v)
+				err := reader.read(ctx, socket)
 				if err == nil || ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) != (noise == "") ||
 					sent.Load() > 16<<20 {
 					t.Errorf("%s after %d answers: got error %v after %d bytes", name, answers, err, sent.Load())
@@ -91,14 +94,4 @@ func TestReadersOfQemuHaveBounds(t *testing.T) {
 			}
 		}
 	}
-}
-
-// The wait for the end of a guest has no time limit, and the next request has one again.
-func TestGuestOutlastsPatience(t *testing.T) {
-	v := runSuspending(t, t.TempDir(), " -qmp unix:"+vmspec.QMPMonitor+asServer)
-	q, err := dialQMP(t.Context(), v.path(vmspec.QMPMonitor))
-	succeed(t, err)
-	defer q.Close()
-	succeed(t, q.SetDeadline(time.Now()), command(t.Context(), v.path(vmspec.Monitor), "system_reset"),
-		q.awaitGuest("SHUTDOWN", "RESET"), q.run("query-status", nil, nil))
 }

@@ -1,7 +1,8 @@
-package vm
+package monitor
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"math"
 	"net"
@@ -60,4 +61,21 @@ func TestInspectVM(t *testing.T) {
 	if _, _, err := inspectVM(t.Context(), filepath.Join(t.TempDir(), "none")); err == nil {
 		t.Error("no error without a monitor")
 	}
+}
+
+// The used memory, Total - Available, never wraps around.
+func FuzzGuestMemory(f *testing.F) {
+	for _, available := range []string{"1", "9", "18446744073709551615", "-1"} {
+		f.Add("qom-get\r\n" + `{"stats":{"stat-total-memory":8,"stat-available-memory":` + available +
+			`},"last-update":1}` + string(prompt))
+	}
+	f.Fuzz(func(t *testing.T, output string) {
+		if m, ok, err := readBalloon([]byte(output)); ok && (err != nil || m.Available > m.Total) {
+			t.Errorf("got %+v and error %v", m, err)
+		}
+	})
+}
+
+func inspectVM(ctx context.Context, socket string) (int, *Memory, error) {
+	return Text(socket).Inspect(ctx)
 }

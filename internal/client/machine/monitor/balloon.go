@@ -1,4 +1,4 @@
-package vm
+package monitor
 
 import (
 	"bytes"
@@ -20,17 +20,24 @@ const (
 	balloon = "/machine/peripheral/balloon"
 	// balloonInterval is the interval in seconds at which qemu polls the guest for memory statistics.
 	balloonInterval = 5
-	// balloonTimeout is how long inspectVM waits for the first memory statistics of a guest.
+	// balloonTimeout is how long guestMemory waits for the first memory statistics of a guest.
 	balloonTimeout = 2 * time.Second
 )
 
-// Memory has MemTotal and MemAvailable from the guest's /proc/meminfo, in bytes.
+// Memory is the guest's own report, in bytes.
 type Memory struct{ Total, Available uint64 }
 
-// inspectVM asks qemu's monitor socket for the process ID and the guest's memory usage. The guest reports its usage
-// through the virtio-balloon driver. If the guest lacks this driver, the usage is nil.
-func inspectVM(ctx context.Context, socket string) (pid int, m *Memory, err error) {
-	conn, hangUp, err := dialMonitor(ctx, socket)
+// GuestMemory returns what the guest reports through the virtio-balloon driver, or nil if it lacks this driver.
+func (m Monitor) GuestMemory(ctx context.Context) (*Memory, error) {
+	return guestMemory(ctx, func(line string) ([]byte, error) {
+		output, err := m.text(ctx, line)
+		return []byte(output), err
+	})
+}
+
+// Inspect returns qemu's process ID, and [Monitor.GuestMemory].
+func (t Text) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
+	conn, hangUp, err := t.dial(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -41,27 +48,32 @@ func inspectVM(ctx context.Context, socket string) (pid int, m *Memory, err erro
 	if err := awaitPrompt(conn); err != nil {
 		return pid, nil, err
 	}
+	m, err = guestMemory(ctx, func(line string) ([]byte, error) { return runCommand(conn, line) })
+	return pid, m, err
+}
+
+func guestMemory(ctx context.Context, run func(line string) ([]byte, error)) (*Memory, error) {
 	poll := fmt.Sprintf("qom-set %s guest-stats-polling-interval %d", balloon, balloonInterval)
-	if _, err := runCommand(conn, poll); err != nil {
-		return pid, nil, err
+	if _, err := run(poll); err != nil {
+		return nil, err
 	}
 	for end := time.Now().Add(balloonTimeout); ; {
-		output, err := runCommand(conn, "qom-get "+balloon+" guest-stats")
+		output, err := run("qom-get " + balloon + " guest-stats")
 		if err != nil {
-			return pid, nil, err
+			return nil, err
 		}
 		m, ok, err := readBalloon(output)
 		switch {
 		case err != nil:
-			return pid, nil, err
+			return nil, err
 		case ok:
-			return pid, &m, nil
+			return &m, nil
 		case time.Now().After(end):
-			return pid, nil, nil
+			return nil, nil
 		}
 		// Poll, because qemu sends no notification when the guest has responded.
 		if !timeutil.Sleep(ctx, balloonTimeout/10) {
-			return pid, nil, ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
 }
@@ -88,7 +100,7 @@ func peer(conn net.Conn) (int, error) {
 // readBalloon parses the guest's statistics from the output of qom-get. ok is false if the guest has not reported them.
 // qemu returns math.MaxUint64 for a missing value.
 func readBalloon(output []byte) (m Memory, ok bool, err error) {
-	at := bytes.Index(output, []byte("\r\n{"))
+	at := bytes.IndexByte(output, '{')
 	if at < 0 {
 		return m, false, errors.New("the VM has no balloon device")
 	}
