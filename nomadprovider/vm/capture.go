@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
@@ -192,7 +193,7 @@ func (c *capture) discard() (err error) {
 
 // ownFiles are the files of a root volume that change while a VM runs or stops. The copy of a running VM has no memory.
 var ownFiles = []string{
-	vmspec.MemoryDisk, savedFile, unfinishedFile, growingFile, vmspec.FirmwareVars, vmspec.TPMState,
+	vmspec.MemoryDisk, diskfile.SavedFile, diskfile.UnfinishedFile, diskfile.GrowingFile, vmspec.FirmwareVars, vmspec.TPMState,
 }
 
 func (c *capture) overlay(volume string) (o volumetar.Overlay) {

@@ -17,7 +17,9 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
@@ -139,7 +141,7 @@ func TestCaptureIsOneMoment(t *testing.T) {
 	succeed(t, os.Mkdir(v.path(vmspec.TPMState), 0o700), os.WriteFile(v.data+"/other", []byte("other"), 0o600),
 		os.WriteFile(v.path(vmspec.TPMState+"/state"), []byte("tpm"), 0o600),
 		os.WriteFile(v.path(vmspec.FirmwareVars), []byte("vars"), 0o600),
-		v.write("vol-a", 200, clusterSize-512, 3*mebibyte))
+		v.write("vol-a", 200, diskfile.ClusterSize-512, 3*mebibyte))
 	ctx, stop := context.WithCancel(t.Context())
 	written := make(chan error)
 	go func() {
@@ -161,7 +163,7 @@ func TestCaptureIsOneMoment(t *testing.T) {
 	if first, second := byteAt(t, v.scratch+"/root.img", 0), byteAt(t, data+"/disk.img", end); first-second > 1 {
 		t.Errorf("the root disk has the count %d, and the other one %d", first, second)
 	}
-	for offset, want := range map[int64]byte{0: 0, clusterSize - 512: 200, 3 * mebibyte: 200, 4 * mebibyte: 0} {
+	for offset, want := range map[int64]byte{0: 0, diskfile.ClusterSize - 512: 200, 3 * mebibyte: 200, 4 * mebibyte: 0} {
 		if got := byteAt(t, data+"/disk.img", offset); got != want {
 			t.Errorf("byte %d is %d, want %d", offset, got, want)
 		}
@@ -177,7 +179,7 @@ func TestCaptureIsOneMoment(t *testing.T) {
 			t.Errorf("%s has %q, want %q", file, got, want)
 		}
 	}
-	if left := v.leftovers(); len(left) > 0 || exists(root+"/memory.qcow2") {
+	if left := v.leftovers(); len(left) > 0 || safefile.Exists(root+"/memory.qcow2") {
 		t.Errorf("qemu still has %q, or the copy has the memory", left)
 	}
 
@@ -192,7 +194,7 @@ func (v diskVM) suspendNow() {
 	v.t.Helper()
 	succeed(v.t, v.Stop(v.t.Context(), true))
 	waitUntil(v.t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
-	succeed(v.t, checkFile(v.path(savedFile)))
+	succeed(v.t, safefile.Check(v.path(diskfile.SavedFile)))
 }
 
 // setSpeed holds the first job up with 1, and lets it go with 0.
@@ -336,7 +338,7 @@ func TestFirmwareOfAnotherMoment(t *testing.T) {
 
 // Whatever qemu writes to the tables, a copy that is accepted has no more data than its file.
 func FuzzDiskCopy(f *testing.F) {
-	const table, data, size = 4 * clusterSize, 5 * clusterSize, 16*clusterSize - 512
+	const table, data, size = 4 * diskfile.ClusterSize, 5 * diskfile.ClusterSize, 16*diskfile.ClusterSize - 512
 	for _, entry := range []uint64{readsAsZero, 0, data, data | isCompressed, 1 << 40, offsetMask} {
 		f.Add(uint64(table), uint64(readsAsZero), entry)
 		f.Add(uint64(table), entry, entry)
@@ -344,8 +346,8 @@ func FuzzDiskCopy(f *testing.F) {
 	}
 	path := filepath.Join(f.TempDir(), "copy")
 	f.Fuzz(func(t *testing.T, l1, most, last uint64) {
-		image, err := overlay(size, "", "")
-		image = append(image, make([]byte, 2*clusterSize)...)
+		image, err := diskfile.Overlay(size, "", "")
+		image = append(image, make([]byte, 2*diskfile.ClusterSize)...)
 		binary.BigEndian.PutUint64(image[l1Offset:], l1)
 		for n := range 15 {
 			binary.BigEndian.PutUint64(image[table+8*n:], most)

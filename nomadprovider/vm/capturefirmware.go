@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -32,7 +33,7 @@ type stateFile struct {
 // readFirmware returns the files. If create is nil, they have only a checksum.
 func (v *VM) readFirmware(create func() (*os.File, error)) ([]stateFile, error) {
 	r := &stateReader{create: create, left: maxStateBytes}
-	err := inDir(v.path(vmspec.State), func(state *safedir.Dir) error {
+	err := safefile.InDir(v.path(vmspec.State), func(state *safedir.Dir) error {
 		vars, tpm := filepath.Base(vmspec.FirmwareVars), filepath.Base(vmspec.TPMState)
 		if err := r.addFile(state, vars); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

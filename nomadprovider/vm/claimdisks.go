@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -30,7 +31,7 @@ func (d claimDisk) path() string { return filepath.Join(d.volume, d.name) }
 
 func (v *VM) claimDisks(qemu *qemuproc.Process) (disks []claimDisk) {
 	for _, d := range qemu.Drives {
-		file, _ := v.claimFile(d) // qemu cannot start without the link
+		file, _ := v.files().ClaimFile(d) // qemu cannot start without the link
 		if d.File == vmspec.RootDisk {
 			if volume, err := os.Readlink(v.path(vmspec.State)); err == nil {
 				disks = append(disks, claimDisk{d, volume, filepath.Base(file)})
@@ -56,7 +57,7 @@ func (v *VM) Writes(volume string) bool {
 		if d.volume != volume {
 			return false
 		}
-		file, err := statFile(d.path())
+		file, err := safefile.Stat(d.path())
 		return err == nil && qemu.HasOpen(file)
 	})
 }

@@ -33,7 +33,7 @@ func addClaim(h *claimlock.Holder, file string, readOnly bool) error {
 
 func (v *VM) claimsOf(qemu *qemuproc.Process) (claimlock.Holder, error) {
 	h := v.holder(qemu.PID)
-	err := v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error { return addClaim(&h, path, d.ReadOnly) })
+	err := v.files().ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error { return addClaim(&h, path, d.ReadOnly) })
 	return h, err
 }
 

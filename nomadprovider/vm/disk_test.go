@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -30,7 +31,7 @@ func TestDisk(t *testing.T) {
 	if err := os.WriteFile(raw, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	data, err := overlay(3<<30, "", "")
+	data, err := diskfile.Overlay(3<<30, "", "")
 	if err == nil {
 		err = os.WriteFile(qcow, data, 0o600)
 	}
@@ -55,7 +56,7 @@ func TestDisk(t *testing.T) {
 			if err := write(t, tc.e, agentapi.Entry{End: true}); err != nil {
 				t.Fatal(err)
 			}
-			if format, size, err := inspect(tc.e.Disk); tc.e.Base == "" &&
+			if format, size, err := diskfile.Inspect(tc.e.Disk); tc.e.Base == "" &&
 				(format != "qcow2" || size != uint64(tc.size) || err != nil) {
 				t.Errorf("%s, %d, %v", format, size, err)
 			}
@@ -110,7 +111,7 @@ func TestDiskRefused(t *testing.T) {
 		return path
 	}
 	qcow := func(size uint64, backing string) []byte {
-		data, err := overlay(size, backing, "raw")
+		data, err := diskfile.Overlay(size, backing, "raw")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 )
 
@@ -25,8 +27,8 @@ type diskCopy struct {
 
 // The tables of a qcow2 file (qemu, docs/interop/qcow2.txt).
 const (
-	l1Offset    = 3 * clusterSize // as in [overlay]
-	tableLength = clusterSize / 8
+	l1Offset    = 3 * diskfile.ClusterSize // as in [diskfile.Overlay]
+	tableLength = diskfile.ClusterSize / 8
 	offsetMask  = 0x00fffffffffffe00
 	// The flags of a cluster.
 	readsAsZero, isCompressed = 1 << 0, 1 << 62
@@ -39,10 +41,10 @@ var (
 
 func newDiskCopy(d claimDisk, size int64, create func() (*os.File, error)) (c *diskCopy, err error) {
 	c = &diskCopy{claimDisk: d, size: size}
-	if c.like, err = statFile(d.path()); err != nil {
+	if c.like, err = safefile.Stat(d.path()); err != nil {
 		return nil, err
 	}
-	empty, err := overlay(uint64(size), "", "")
+	empty, err := diskfile.Overlay(uint64(size), "", "")
 	if err != nil {
 		return nil, err
 	}
@@ -64,14 +66,14 @@ func (c *diskCopy) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if format, size, err := inspectFile(c.file); err != nil || format != "qcow2" || size != uint64(c.size) ||
+	if format, size, err := diskfile.InspectFile(c.file); err != nil || format != "qcow2" || size != uint64(c.size) ||
 		info.Size() > 2*c.size+16*mebibyte {
 		return errDamagedCopy
 	}
 	stored := int64(0)
 	err = c.clusters(0, func(_, at int64) bool {
 		if at > 0 {
-			stored += clusterSize
+			stored += diskfile.ClusterSize
 		}
 		return ctx.Err() == nil
 	})
@@ -89,7 +91,7 @@ func (c *diskCopy) finish(ctx context.Context) error {
 func (c *diskCopy) clusters(from int64, visit func(begin, at int64) bool) error {
 	const batch = 128
 	var entries [batch * 8]byte
-	for n := from / clusterSize; n*clusterSize < c.size; {
+	for n := from / diskfile.ClusterSize; n*diskfile.ClusterSize < c.size; {
 		if err := c.read(entries[:8], l1Offset+n/tableLength*8); err != nil {
 			return err
 		}
@@ -101,7 +103,7 @@ func (c *diskCopy) clusters(from int64, visit func(begin, at int64) bool) error 
 		if err := c.read(list, table+n%tableLength*8); err != nil {
 			return err
 		}
-		for ; len(list) > 0 && n*clusterSize < c.size; list, n = list[8:], n+1 {
+		for ; len(list) > 0 && n*diskfile.ClusterSize < c.size; list, n = list[8:], n+1 {
 			entry := binary.BigEndian.Uint64(list)
 			at := int64(entry & offsetMask)
 			if entry&isCompressed != 0 || at == 0 && entry&readsAsZero == 0 {
@@ -109,7 +111,7 @@ func (c *diskCopy) clusters(from int64, visit func(begin, at int64) bool) error 
 			} else if entry&readsAsZero != 0 {
 				at = 0
 			}
-			if !visit(n*clusterSize, at) {
+			if !visit(n*diskfile.ClusterSize, at) {
 				return nil
 			}
 		}
@@ -135,7 +137,7 @@ func (c *diskCopy) Data(from int64) (begin, end int64, err error) {
 	begin = c.size
 	err = c.clusters(from, func(cluster, at int64) bool {
 		if at > 0 {
-			begin, end = min(begin, max(cluster, from)), min(cluster+clusterSize, c.size)
+			begin, end = min(begin, max(cluster, from)), min(cluster+diskfile.ClusterSize, c.size)
 		}
 		return at > 0 || end == 0
 	})
@@ -147,7 +149,7 @@ func (c *diskCopy) ReadAt(data []byte, offset int64) (n int, err error) {
 	var failed error
 	err = c.clusters(offset, func(begin, at int64) bool {
 		skip := offset + int64(n) - begin
-		part := data[n:][:max(0, min(int64(len(data)-n), min(clusterSize, c.size-begin)-skip))]
+		part := data[n:][:max(0, min(int64(len(data)-n), min(diskfile.ClusterSize, c.size-begin)-skip))]
 		if clear(part); at > 0 {
 			if failed = c.read(part, at+skip); failed != nil {
 				return false

@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"bytes"
 	"context"
 	"os"
 	"os/exec"
@@ -14,7 +13,9 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -94,7 +95,7 @@ func launch(t *testing.T, dir, args string) *exec.Cmd {
 	qemu.Dir = dir
 	succeed(t, os.RemoveAll(socket), qemu.Start())
 	t.Cleanup(func() { _ = qemu.Wait() })
-	waitUntil(t, "qemu waits", func() bool { return exists(socket) })
+	waitUntil(t, "qemu waits", func() bool { return safefile.Exists(socket) })
 	return qemu
 }
 
@@ -131,7 +132,7 @@ func suspendsIn(claim string) vmspec.Machine {
 // writeOverlay writes a qcow2 file, and returns its path.
 func writeOverlay(t testing.TB, path, backing, format string) string {
 	t.Helper()
-	data, err := overlay(mebibyte, backing, format)
+	data, err := diskfile.Overlay(mebibyte, backing, format)
 	succeed(t, err, os.WriteFile(path, data, 0o600))
 	return path
 }
@@ -141,7 +142,7 @@ func TestDrivesAreChecked(t *testing.T) {
 	for _, name := range []string{"root.qcow2", "uefi-vars.fd", "disk.img"} {
 		t.Run(name, func(t *testing.T) {
 			v := newTestVM(t, t.TempDir())
-			for _, file := range []string{vmspec.RootDisk, vmspec.FirmwareVars, dataDisk} {
+			for _, file := range []string{vmspec.RootDisk, vmspec.FirmwareVars, diskfile.DataDisk} {
 				writeOverlay(t, v.path(file), "", "")
 			}
 			link, outside := filepath.Join(v.claim, name), filepath.Join(t.TempDir(), "outside")
@@ -151,7 +152,7 @@ func TestDrivesAreChecked(t *testing.T) {
 			v.manage()
 			v.wantEvent("not a regular file")
 			succeed(t, v.Kill(t.Context()))
-			if qemu.Wait() == nil || exists(v.path(vmspec.Monitor)) {
+			if qemu.Wait() == nil || v.files().Has(vmspec.Monitor) {
 				t.Error("qemu was started")
 			}
 		})
@@ -167,7 +168,7 @@ func TestOpenedDriveIsChecked(t *testing.T) {
 	succeed(t, err)
 	defer conn.Close()
 	opened, err := os.Stat(disk)
-	waitUntil(t, "qemu has the disk", func() bool { return v.qemu().HasOpen(opened) && exists(v.path(vmspec.Control)) })
+	waitUntil(t, "qemu has the disk", func() bool { return v.qemu().HasOpen(opened) && v.files().Has(vmspec.Control) })
 	v.status()
 	succeed(t, err, os.Remove(disk))
 	writeOverlay(t, disk, "", "")
@@ -200,40 +201,12 @@ func TestOverlayIsChecked(t *testing.T) {
 	}
 }
 
-// An image that is accepted refers to no other file, and has a size for which a disk can be made.
-func FuzzQcow2Header(f *testing.F) {
-	for _, backing := range []string{"", "/image"} {
-		data, err := overlay(mebibyte, backing, "raw")
-		succeed(f, err)
-		f.Add(data[:512])
-		for _, at := range []int{0, 7, 8, 16, 24, 35, 79, 100, 108} {
-			changed := bytes.Clone(data[:512])
-			changed[at] = 0xff
-			f.Add(changed)
-		}
-	}
-	path := filepath.Join(f.TempDir(), "image")
-	f.Fuzz(func(t *testing.T, data []byte) {
-		backing, _ := backingOf(bytes.NewReader(append(bytes.Clone(data), make([]byte, clusterSize)...)))
-		succeed(t, os.RemoveAll(path), os.WriteFile(path, data, 0o600))
-		switch format, size, err := inspect(path); {
-		case err != nil:
-		case size == 0 || size > maxSize || format == "raw" && size != uint64(len(data)):
-			t.Errorf("got %s with %d bytes", format, size)
-		case (format == "qcow2") != bytes.HasPrefix(data, []byte("QFI\xfb")):
-			t.Errorf("got format %s", format)
-		case format == "qcow2" && (backing != "" || [8]byte(data[8:]) != [8]byte{} || data[7] == 3 && data[79]&4 != 0):
-			t.Error("the image refers to another file")
-		}
-	})
-}
-
 // testSocket is a monitor of each qemu from [launch], which the agent does not use.
 const testSocket = "test.sock"
 
 // ask calls f with a connection to [testSocket].
 func (v *testVM) ask(f func(ctx context.Context, q monitor.Monitor) error) error {
-	waitUntil(v.t, "qemu listens", func() bool { return exists(v.path(testSocket)) })
+	waitUntil(v.t, "qemu listens", func() bool { return v.files().Has(testSocket) })
 	ctx, cancel := context.WithCancel(v.t.Context())
 	defer cancel()
 	return f(ctx, monitor.New(ctx, v.path(testSocket)))

@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -86,7 +87,7 @@ func (e Exit) watchReport(ctx context.Context) {
 	for ctx.Err() == nil {
 		round, cancel := context.WithTimeout(ctx, retryPause)
 		// After an error, the next round tries again.
-		_ = withFile(e.File, os.O_WRONLY, func(f *os.File) error {
+		_ = safefile.With(e.File, os.O_WRONLY, func(f *os.File) error {
 			if info, err := f.Stat(); err != nil || info.Size() <= maxReport {
 				return err
 			}
@@ -131,7 +132,7 @@ func (e Exit) store(report []byte) error {
 	if e.code() != nil {
 		return nil
 	}
-	return withFile(e.File, os.O_WRONLY|os.O_TRUNC, func(f *os.File) error { _, err := f.Write(report); return err })
+	return safefile.With(e.File, os.O_WRONLY|os.O_TRUNC, func(f *os.File) error { _, err := f.Write(report); return err })
 }
 
 // send writes a line to the guest. It stays connected until ctx ends, because qemu drops what the guest has not read.

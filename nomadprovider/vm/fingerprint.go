@@ -17,6 +17,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -125,7 +126,7 @@ func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, e
 	}
 	f.kvm = qemu.Machine.KVM
 	f.setArgs(args)
-	return f, v.forClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
+	return f, v.files().ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
 		size, changed, err := statStored(path)
 		if err == nil && d.File != vmspec.FirmwareVars { // the memory contains the variables
 			f.Disks[d.File] = fmt.Sprintf("%d %d", size, changed.UnixNano())
@@ -157,7 +158,7 @@ func checksumArgs(args, ignored []string) string {
 // network file system can have others.
 func statStored(path string) (size uint64, changed time.Time, err error) {
 	var s unix.Statx_t
-	err = withFile(path, os.O_RDONLY, func(f *os.File) error {
+	err = safefile.With(path, os.O_RDONLY, func(f *os.File) error {
 		return unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE|unix.STATX_MTIME, &s)
 	})
 	return s.Size, time.Unix(s.Mtime.Sec, int64(s.Mtime.Nsec)), err
@@ -167,9 +168,9 @@ func statStored(path string) (size uint64, changed time.Time, err error) {
 // time. Some file systems have only whole seconds, and do not keep a time that is set for an open file.
 func (v *VM) settleDisks(p *process) error {
 	coarse := false
-	err := v.forClaimFiles(p.Process, func(path string, d qemuproc.Drive) error {
+	err := v.files().ForClaimFiles(p.Process, func(path string, d qemuproc.Drive) error {
 		if !d.ReadOnly {
-			if err := withFile(path, os.O_WRONLY, (*os.File).Sync); err != nil {
+			if err := safefile.With(path, os.O_WRONLY, (*os.File).Sync); err != nil {
 				return err
 			}
 		}

@@ -9,13 +9,11 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
-
-// growingFile exists from before the disk of a mounted claim grows, until the guest has grown its file systems. So the
-// next agent goes on, and in a root volume, so does the pod that resumes the guest.
-const growingFile = vmspec.State + "/growing"
 
 const reasonResized = "FileSystemResizeSuccessful" // as on a kubelet
 
@@ -101,16 +99,16 @@ func (v *VM) growDisk(ctx context.Context, p *process, d claimDisk, want int64, 
 			return errors.New("the guest does not run")
 		}
 		if size = want; d.Claim {
-			info, err := statFile(d.path())
+			info, err := safefile.Stat(d.path())
 			if err := errors.Join(err, v.markGrowing()); err != nil {
 				return err
 			}
-			size = max(want, int64(divideUp(uint64(info.Size()), mebibyte))*mebibyte) // qemu would cut a larger file
+			size = max(want, int64(diskfile.DivideUp(uint64(info.Size()), mebibyte))*mebibyte) // qemu would cut a larger file
 		}
 		g.resized = true
 		return q.Resize(ctx, d.ID, size)
 	})
-	if err == nil && d.Claim && exists(v.path(growingFile)) {
+	if err == nil && d.Claim && v.files().Has(diskfile.GrowingFile) {
 		if err = v.request(ctx, p, func(q monitor.Monitor, _ monitor.Status) error { return v.checkPorts(p, q) }); err == nil {
 			err = v.growFileSystem(ctx, serialOf(p.Args, d.ID), size)
 		}
@@ -138,19 +136,19 @@ func (v *VM) markGrowing() error {
 	if err := os.Mkdir(v.path(vmspec.State), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return writeDurable(v.path(growingFile), nil)
+	return safefile.Write(v.path(diskfile.GrowingFile), nil)
 }
 
 func (v *VM) unmarkGrowing() error {
-	if !exists(v.path(growingFile)) {
+	if !v.files().Has(diskfile.GrowingFile) {
 		return nil
 	}
-	return remove(v.path(growingFile))
+	return safefile.Remove(v.path(diskfile.GrowingFile))
 }
 
 // forgetGrowth is for a qemu that waits. A guest that boots grows its file systems when it mounts them.
 func (v *VM) forgetGrowth() error {
-	if exists(v.path(savedFile)) {
+	if v.files().Has(diskfile.SavedFile) {
 		return nil
 	}
 	return v.unmarkGrowing()
@@ -159,7 +157,7 @@ func (v *VM) forgetGrowth() error {
 // growsLater reports whether [VM.tendDisks] must grow the file of a mounted claim: qemu has it, or a saved memory does
 // not fit another size.
 func (v *VM) growsLater() bool {
-	if exists(v.path(savedFile)) {
+	if v.files().Has(diskfile.SavedFile) {
 		return true
 	}
 	qemu := v.qemu()
@@ -182,7 +180,7 @@ func (v *VM) Lacks(volume string, capacity int64) string {
 	}
 	for _, d := range v.claimDisks(p.Process) {
 		g := p.disks.growthOf(d)
-		if !p.Control && exists(v.path(growingFile)) {
+		if !p.Control && v.files().Has(diskfile.GrowingFile) {
 			g.problem = errNoControl.Error()
 		} else if !p.Control {
 			g.size = v.wantedSize(d)

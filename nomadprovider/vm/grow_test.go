@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -56,7 +57,7 @@ func TestGrowth(t *testing.T) {
 
 	// A boot leaves nothing to wait for.
 	v.suspendNow()
-	succeed(t, os.Remove(v.path(savedFile)))
+	succeed(t, os.Remove(v.path(diskfile.SavedFile)))
 	v = newDiskVM(t, v.claim, v.data, 5, 7)
 	v.manage()
 	v.awaitGuest()

@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -137,7 +138,7 @@ func (a agent) awaitThaw(ctx context.Context) {
 
 // thaw thaws the guest if there is a [agent.frozenMark].
 func (a agent) thaw(ctx context.Context) error {
-	if !exists(a.frozenMark()) {
+	if !safefile.Exists(a.frozenMark()) {
 		return nil
 	}
 	lock, err := a.lock(ctx)
@@ -153,7 +154,7 @@ func (a agent) thawLocked(ctx context.Context) error {
 	if _, refused := errors.AsType[guestconn.Refusal](err); err != nil && !refused {
 		return err
 	}
-	return errors.Join(err, remove(a.frozenMark()))
+	return errors.Join(err, safefile.Remove(a.frozenMark()))
 }
 
 // growScript waits until the disk with the serial number $1 has $2 sectors, and grows its file system.

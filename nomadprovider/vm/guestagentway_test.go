@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -93,7 +94,7 @@ func TestLateThawSparesNextFreeze(t *testing.T) {
 	if stayed := a.frozen.Load(); thaw() == nil && !stayed {
 		t.Error("the guest was thawed early, and counts as frozen")
 	}
-	if a.frozen.Load() || exists(a.frozenMark()) {
+	if a.frozen.Load() || safefile.Exists(a.frozenMark()) {
 		t.Error("the guest is still frozen")
 	}
 }

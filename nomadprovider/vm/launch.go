@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -79,13 +81,13 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 		err = errors.Join(v.lockClaims(qemu), v.makeJail())
 	}
 	if err == nil && m.Root != nil {
-		err = v.makeMemoryDisk(qemu.Uses(vmspec.MemoryDisk))
+		err = v.files().MakeMemoryDisk(qemu.Uses(vmspec.MemoryDisk))
 	}
 	if err == nil && qemu.Uses(guestapi.Disk) {
 		err = v.makeProgramDisk()
 	}
 	if err == nil {
-		err = v.checkDrives(qemu)
+		err = v.files().CheckDrives(qemu)
 	}
 	if err == nil {
 		err = v.forgetGrowth()
@@ -157,7 +159,7 @@ func (v *VM) runGuest(p *process) error {
 	}
 	return v.control(p, func(q monitor.Monitor, status monitor.Status) error {
 		switch {
-		case m.Root.Suspend != nil && (status == monitor.Paused || stalled(status) && exists(v.path(savedFile))):
+		case m.Root.Suspend != nil && (status == monitor.Paused || stalled(status) && v.files().Has(diskfile.SavedFile)):
 			return v.suspend(p, q, status, m.Root)
 		case status == monitor.Running || stalled(status):
 			// An earlier agent may have ended right after the resume, or before a save.
@@ -167,7 +169,7 @@ func (v *VM) runGuest(p *process) error {
 		case status != monitor.NotStarted:
 			return nil
 		}
-		if err := errors.Join(v.checkOpened(p.Process), checkReferences(p.ctx, q, m.Root)); err != nil {
+		if err := errors.Join(v.files().CheckOpened(p.Process), checkReferences(p.ctx, q, m.Root)); err != nil {
 			return errors.Join(v.reportStart(err), syscall.Kill(p.PID, syscall.SIGKILL))
 		}
 		resumed, err := v.resume(p, q, m.Root)
@@ -231,11 +233,11 @@ func (v *VM) controlUntil(
 // checkRoot grows the root disk to the size of its claim, and reports an image that the disk was not made from. The VM
 // starts in any case.
 func (v *VM) checkRoot(ctx context.Context, q monitor.Monitor, root *vmspec.Root) {
-	if image, err := readSmall(v.path(imageFile)); err == nil && root.SizeMB > 0 && string(image) != root.Image {
+	if image, err := safefile.ReadSmall(v.path(diskfile.ImageFile)); err == nil && root.SizeMB > 0 && string(image) != root.Image {
 		v.event(true, reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
 			"To start from image %q, use a new claim", root.Claim, image, root.Image)
 	}
-	size, err := qcow2Size(v.path(vmspec.RootDisk))
+	size, err := diskfile.Qcow2Size(v.path(vmspec.RootDisk))
 	if want := uint64(root.SizeMB) * mebibyte; err == nil && size < want {
 		err = q.Resize(ctx, vmspec.RootDrive, int64(want))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
@@ -52,10 +53,10 @@ type limitState struct {
 func (v *VM) SetLimits(l vmlimits.Limits) error {
 	v.limits.Lock()
 	defer v.limits.Unlock()
-	if l == (vmlimits.Limits{}) || exists(v.path(limitsFile)) {
+	if l == (vmlimits.Limits{}) || v.files().Has(limitsFile) {
 		return nil
 	}
-	if err := writeJSON(v.path(limitsFile), l); err != nil {
+	if err := safefile.WriteJSON(v.path(limitsFile), l); err != nil {
 		return err
 	}
 	if qemu := v.qemu(); qemu != nil {
@@ -70,7 +71,7 @@ func (v *VM) limitsOf(qemu *qemuproc.Process) (l vmlimits.Limits, err error) {
 		return l, errors.New("qemu's option -m is not a number of MiB")
 	}
 	l.MemoryRequest = qemu.Machine.MemoryMB * mebibyte
-	err = readJSON(v.path(limitsFile), &l)
+	err = safefile.ReadJSON(v.path(limitsFile), &l)
 	l.MemoryLimit = qemu.Machine.MemoryLimitMB() * mebibyte
 	if l.Processes > 0 {
 		l.Processes = max(l.Processes, qemu.Machine.Threads())

@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/lognotice"
 )
 
@@ -70,7 +71,7 @@ func (l *consoleLog) resume() error {
 		l.at = position{}
 	}
 	l.rewind()
-	if l.at.Log == "" || !exists(filepath.Dir(l.at.Log)) {
+	if l.at.Log == "" || !safefile.Exists(filepath.Dir(l.at.Log)) {
 		l.at.Earlier = ""
 		return l.next()
 	}

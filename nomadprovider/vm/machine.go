@@ -2,13 +2,11 @@ package vm
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -39,19 +37,8 @@ func (v *VM) findQemu() (*qemuproc.Process, error) {
 
 // machine returns what [VM.Prepare] has saved, as far as qemu has it. It is zero for most VMs.
 func (v *VM) machine() (m vmspec.Machine, err error) {
-	err = readJSON(v.path(machineFile), &m)
+	err = safefile.ReadJSON(v.path(machineFile), &m)
 	return v.fit(m), err
-}
-
-// readJSON reads a file of the agent, if it exists.
-func readJSON(path string, value any) error {
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return json.Unmarshal(data, value)
 }
 
 // fit corrects a description by qemu's arguments.
@@ -115,10 +102,10 @@ func (v *VM) Needs(file string) bool {
 	if file != vmspec.Image {
 		return qemu == nil || qemu.Uses(file)
 	}
-	if exists(v.path(vmspec.RootDisk)) {
+	if v.files().Has(vmspec.RootDisk) {
 		return false
 	}
 	// A root disk that was made without the image does not refer to it.
-	made := func(d qemuproc.Drive) bool { return d.ID == vmspec.RootDrive && exists(v.path(d.File)) }
-	return qemu == nil || exists(v.path(file)) || !slices.ContainsFunc(qemu.Drives, made)
+	made := func(d qemuproc.Drive) bool { return d.ID == vmspec.RootDrive && v.files().Has(d.File) }
+	return qemu == nil || v.files().Has(file) || !slices.ContainsFunc(qemu.Drives, made)
 }

@@ -6,7 +6,9 @@ import (
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -19,7 +21,7 @@ func (v *VM) otherMachineType(ctx context.Context, qemu *qemuproc.Process) (name
 	if err != nil || m.Root == nil || m.Root.Suspend == nil || !m.Root.Suspend.ReplacesJob {
 		return ""
 	}
-	saved, err := readSmall(v.path(savedFile))
+	saved, err := safefile.ReadSmall(v.path(diskfile.SavedFile))
 	if err != nil {
 		return ""
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
@@ -128,7 +130,7 @@ func TestEndCompletesLog(t *testing.T) {
 		run, _ = v.record.Dir.Read(v.record.Name)
 		return run.Sleeper != ""
 	})
-	if exists(logs + "/1.log") {
+	if safefile.Exists(logs + "/1.log") {
 		t.Error("a qemu that does not boot has a log")
 	}
 }
@@ -138,17 +140,17 @@ func TestFilesOutlastPowerCut(t *testing.T) {
 	dir, cut := powercut.Disk(t)
 	v := &VM{dir: dir}
 	disk := &qemuproc.Process{Drives: []qemuproc.Drive{{File: "local/disk"}}}
-	succeed(t, os.MkdirAll(v.path("local/.k8s"), 0o755), makeDisk(agentapi.Entry{Disk: v.path("local/disk"), SizeMB: 8}),
-		v.checkOverlays(disk), v.SetLimits(vmlimits.Limits{Processes: 2}),
-		writeJSON(v.path(machineFile), vmspec.Machine{Screen: true}))
+	succeed(t, os.MkdirAll(v.path("local/.k8s"), 0o755), diskfile.MakeOverlay(agentapi.Entry{Disk: v.path("local/disk"), SizeMB: 8}),
+		v.files().CheckOverlays(disk), v.SetLimits(vmlimits.Limits{Processes: 2}),
+		safefile.WriteJSON(v.path(machineFile), vmspec.Machine{Screen: true}))
 	cut()
 	var limits vmlimits.Limits
 	machine, err := v.machine()
-	succeed(t, err, readJSON(v.path(limitsFile), &limits))
-	if !exists(v.path(backingFile)) || limits.Processes != 2 || !machine.Screen {
+	succeed(t, err, safefile.ReadJSON(v.path(limitsFile), &limits))
+	if !v.files().Has(diskfile.BackingFile) || limits.Processes != 2 || !machine.Screen {
 		t.Errorf("got %+v and %+v", limits, machine)
 	}
-	succeed(t, v.checkOverlays(disk))
+	succeed(t, v.files().CheckOverlays(disk))
 }
 
 func TestDamagedJailIsRepaired(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 )
@@ -25,11 +26,11 @@ func (v *VM) makeProgramDisk() error {
 	if diskBegins(disk, content) {
 		return nil
 	}
-	err = durableFile(disk, func(f *os.File) error {
+	err = safefile.Replace(disk, func(f *os.File) error {
 		_, err := f.Write(content)
 		return errors.Join(err, f.Truncate(guestapi.DiskSize))
 	})
-	if err != nil && exists(disk) { // a VM can restart on a full disk
+	if err != nil && safefile.Exists(disk) { // a VM can restart on a full disk
 		v.log.Warn("updating guest program of VM failed, it keeps the earlier one", "error", err)
 		return nil
 	}
@@ -73,7 +74,7 @@ func (v *VM) programArchive() ([]byte, error) {
 func diskBegins(disk string, content []byte) (same bool) {
 	want := append(content, make([]byte, 512)...) // an archive cannot go on after a block of zeros
 	have := make([]byte, len(want))
-	err := withFile(disk, os.O_RDONLY, func(f *os.File) error {
+	err := safefile.With(disk, os.O_RDONLY, func(f *os.File) error {
 		info, statErr := f.Stat()
 		_, err := io.ReadFull(f, have)
 		same = statErr == nil && info.Size() == guestapi.DiskSize

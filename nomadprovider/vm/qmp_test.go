@@ -21,7 +21,7 @@ func TestResponseForKilledAgent(t *testing.T) {
 	start, err := monitor.Dial(t.Context(), v.path(vmspec.Start))
 	succeed(t, err)
 	defer start.Close()
-	waitUntil(t, "qemu listens", func() bool { return exists(v.path(vmspec.Control)) })
+	waitUntil(t, "qemu listens", func() bool { return v.files().Has(vmspec.Control) })
 	killed, err := monitor.Dial(t.Context(), v.path(vmspec.Control))
 	pipe := v.path("pipe")
 	succeed(t, err, syscall.Mkfifo(pipe, 0o600))

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -16,7 +17,7 @@ const maxReport = int64(len("255\r\n") + 4096)
 
 // readReport returns what the guest has reported about its command. code is nil if that is not an exit code.
 func readReport(file string) (report string, code *int32, err error) {
-	err = withFile(file, os.O_RDONLY, func(f *os.File) error {
+	err = safefile.With(file, os.O_RDONLY, func(f *os.File) error {
 		data, err := io.ReadAll(io.LimitReader(f, maxReport))
 		report = string(data)
 		return err

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	diskfile "github.com/diskfs/go-diskfs/backend/file"
+	isofile "github.com/diskfs/go-diskfs/backend/file"
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 	"sigs.k8s.io/yaml"
 
@@ -69,7 +69,7 @@ func (s *seedWriter) Commit() (err error) {
 		return err
 	}
 	defer f.Close()
-	iso, err := iso9660.Create(diskfile.New(f, false), 0, 0, isoBlock, s.work)
+	iso, err := iso9660.Create(isofile.New(f, false), 0, 0, isoBlock, s.work)
 	if err != nil {
 		return fmt.Errorf("create the cloud-init disk: %w", err)
 	}
@@ -147,7 +147,7 @@ func (v *VM) reportUserData() {
 		return
 	}
 	defer disk.Close()
-	iso, err := iso9660.Read(diskfile.New(disk, true), 0, 0, isoBlock)
+	iso, err := iso9660.Read(isofile.New(disk, true), 0, 0, isoBlock)
 	if err != nil {
 		return
 	}

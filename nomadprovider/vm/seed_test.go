@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	diskfile "github.com/diskfs/go-diskfs/backend/file"
+	isofile "github.com/diskfs/go-diskfs/backend/file"
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -22,7 +22,7 @@ func onDisk(t *testing.T, disk, name string) string {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	iso, err := iso9660.Read(diskfile.New(f, true), 0, 0, 2048)
+	iso, err := iso9660.Read(isofile.New(f, true), 0, 0, 2048)
 	if err != nil {
 		t.Fatal(err)
 	}

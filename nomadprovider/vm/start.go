@@ -129,7 +129,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	case err != nil:
 		return err
 	case started || qemu.Jailed: // an earlier agent has started it, possibly one of an earlier release
-		if err := errors.Join(v.adoptClaims(qemu), v.checkOverlays(qemu)); err != nil {
+		if err := errors.Join(v.adoptClaims(qemu), v.files().CheckOverlays(qemu)); err != nil {
 			v.log.Warn("taking over disks of running VM failed", "error", err)
 		}
 	default:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -29,7 +30,7 @@ func withRoot(base string) vmspec.Machine {
 
 // A root disk is a valid qcow2 file with the content of its image, which it does not need afterwards.
 func TestRootDiskFromImage(t *testing.T) {
-	for _, size := range []int64{512, clusterSize, 3*clusterSize + 512, 512 * mebibyte, 512*mebibyte + 1024} {
+	for _, size := range []int64{512, diskfile.ClusterSize, 3*diskfile.ClusterSize + 512, 512 * mebibyte, 512*mebibyte + 1024} {
 		raw := filepath.Join(t.TempDir(), "raw")
 		f, err := os.Create(raw)
 		if err != nil {
@@ -49,7 +50,7 @@ func TestRootDiskFromImage(t *testing.T) {
 			}
 			qemuImg(t, "check", "-q", v.path(vmspec.RootDisk))
 			qemuImg(t, "compare", raw, v.path(vmspec.RootDisk))
-			if err := checkQcow2(v.path(vmspec.RootDisk)); err != nil {
+			if err := diskfile.CheckQcow2(v.path(vmspec.RootDisk)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -80,7 +81,7 @@ func TestRootVolumeIsChecked(t *testing.T) {
 		{vmspec.RootDisk, image("-o", "data_file="+outside+".data"), "more than one file"},
 		{vmspec.RootDisk, raw, "not in qcow2 format"},
 		{vmspec.FirmwareVars, link, "not a regular file"},
-		{dataDisk, raw, "use a new claim"},
+		{diskfile.DataDisk, raw, "use a new claim"},
 	} {
 		v := stateVM(t)
 		if err := tc.create(v.path(tc.file)); err != nil {

@@ -8,21 +8,19 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // A suspended VM is its disks, as they were when the guest stopped, and a snapshot of vmspec.MemoryDisk. The guest's
 // disks have no snapshot, so nothing can roll them back, and they can be raw.
 //
-// The memory is valid while savedFile exists. That file is written after the snapshot, and is renamed before any guest
+// The memory is valid while diskfile.SavedFile exists. That file is written after the snapshot, and is renamed before any guest
 // runs with the volume. After a crash at any other moment, the VM boots from its disk, as after a power cut.
 
 const (
-	// savedFile has the [fingerprint] of a suspended VM.
-	savedFile = vmspec.State + "/suspended.json"
-	// unfinishedFile exists during a save and during a resume.
-	unfinishedFile = vmspec.State + "/suspended.unfinished"
 	// snapshotTag is the name of the snapshot.
 	snapshotTag = "suspended"
 	// suspendedCode is the exit code of a suspended VM whose command has not ended, as after SIGTERM.
@@ -88,7 +86,7 @@ func (v *VM) suspend(p *process, q monitor.Monitor, status monitor.Status, root 
 			return err
 		}
 	}
-	exit, err := statFile(v.path(vmspec.Exit))
+	exit, err := safefile.Stat(v.path(vmspec.Exit))
 	hasCommand := err == nil
 	switch {
 	case status == monitor.NotStarted: // the guest has not run, so a saved memory stays valid
@@ -124,10 +122,10 @@ func (v *VM) save(p *process, q monitor.Monitor, root *vmspec.Root) error {
 	if err := q.Stop(p.ctx); err != nil { // also flushes the disks
 		return err
 	}
-	if exists(v.path(savedFile)) {
+	if v.files().Has(diskfile.SavedFile) {
 		return nil
 	}
-	if err := writeDurable(v.path(unfinishedFile), nil); err != nil {
+	if err := safefile.Write(v.path(diskfile.UnfinishedFile), nil); err != nil {
 		return err
 	}
 	// The second stop flushes the snapshot. qemu then writes nothing more, so the fingerprint stays valid.
@@ -141,25 +139,25 @@ func (v *VM) save(p *process, q monitor.Monitor, root *vmspec.Root) error {
 	if err != nil {
 		return err
 	}
-	if err := writeJSON(v.path(unfinishedFile), f); err != nil {
+	if err := safefile.WriteJSON(v.path(diskfile.UnfinishedFile), f); err != nil {
 		return err
 	}
-	return renameDurable(v.path(unfinishedFile), v.path(savedFile))
+	return safefile.Rename(v.path(diskfile.UnfinishedFile), v.path(diskfile.SavedFile))
 }
 
 // giveUpSave lets the guest shut down after a failed save.
 func (v *VM) giveUpSave(p *process, q monitor.Monitor, cause error) error {
 	if monitor.Disconnected(cause) || p.ctx.Err() != nil {
-		return nil // the next start finds unfinishedFile
+		return nil // the next start finds diskfile.UnfinishedFile
 	}
 	p.saving.Store(false)
 	v.event(true, reasonFailedSuspend, "Cannot save the VM's memory, so the VM shuts down. The Nomad client needs as "+
 		"much free disk space as the VM has memory: %v", cause)
-	if err := errors.Join(remove(v.path(savedFile)), remove(v.path(unfinishedFile))); err != nil {
+	if err := errors.Join(safefile.Remove(v.path(diskfile.SavedFile)), safefile.Remove(v.path(diskfile.UnfinishedFile))); err != nil {
 		return err
 	}
 	// The guest may need the space. qemu does not use this file again.
-	if err := truncate(v.path(vmspec.MemoryDisk), 0); err != nil {
+	if err := safefile.Truncate(v.path(vmspec.MemoryDisk), 0); err != nil {
 		v.log.Warn("deleting saved memory of VM failed", "error", err)
 	}
 	return errors.Join(v.continueGuest(p, q), v.shutDown(p.ctx))
@@ -167,39 +165,20 @@ func (v *VM) giveUpSave(p *process, q monitor.Monitor, cause error) error {
 
 // killSaving kills qemu during a save, when its monitors do not respond.
 func (v *VM) killSaving(p *process) error {
-	if !exists(v.path(savedFile)) {
+	if !v.files().Has(diskfile.SavedFile) {
 		v.event(true, reasonFailedSuspend, "The grace period has ended before the VM's memory was saved, so the next pod "+
 			"boots from the disk: raise terminationGracePeriodSeconds")
 	}
 	return syscall.Kill(p.PID, syscall.SIGKILL)
 }
 
-// makeMemoryDisk gives qemu a valid vmspec.MemoryDisk, if it needs one. It keeps only one that may be resumed.
-func (v *VM) makeMemoryDisk(needed bool) error {
-	if err := checkQcow2(v.path(vmspec.RootDisk)); err != nil {
-		return err // a claim that is refused stays as it is
-	}
-	disk := v.path(vmspec.MemoryDisk)
-	if checkFile(v.path(savedFile)) == nil && needed && checkQcow2(disk) == nil {
-		return nil
-	}
-	if err := remove(disk); err != nil || !needed {
-		return err
-	}
-	data, err := overlay(mebibyte, "", "")
-	if err != nil {
-		return err
-	}
-	return writeDurable(disk, data)
-}
-
 // resume loads the saved memory, if there is one and it fits. Otherwise, the guest is ready to boot. In both cases, the
 // memory is no longer valid afterwards.
 func (v *VM) resume(p *process, q monitor.Monitor, root *vmspec.Root) (resumed bool, err error) {
-	if exists(v.path(savedFile)) {
-		saved, unfit := readSmall(v.path(savedFile))
-		if err := errors.Join(remove(v.path(unfinishedFile)),
-			renameDurable(v.path(savedFile), v.path(unfinishedFile))); err != nil {
+	if v.files().Has(diskfile.SavedFile) {
+		saved, unfit := safefile.ReadSmall(v.path(diskfile.SavedFile))
+		if err := errors.Join(safefile.Remove(v.path(diskfile.UnfinishedFile)),
+			safefile.Rename(v.path(diskfile.SavedFile), v.path(diskfile.UnfinishedFile))); err != nil {
 			return false, err
 		}
 		if unfit == nil {
@@ -209,7 +188,7 @@ func (v *VM) resume(p *process, q monitor.Monitor, root *vmspec.Root) (resumed b
 			return unfit == nil, unfit
 		}
 		v.event(true, reasonFailedResume, "The VM boots from its disk, because its saved memory does not fit: %v", unfit)
-	} else if exists(v.path(unfinishedFile)) {
+	} else if v.files().Has(diskfile.UnfinishedFile) {
 		v.event(true, reasonFailedResume, "The VM boots from its disk, because its last save or resume was interrupted. "+
 			"If the save took too long, raise terminationGracePeriodSeconds")
 	} else {
@@ -240,7 +219,7 @@ func (v *VM) load(p *process, q monitor.Monitor, root *vmspec.Root, saved []byte
 
 // forgetMemory deletes the snapshot while the guest runs, because it takes space and contains Secrets.
 func (v *VM) forgetMemory(p *process, q monitor.Monitor) {
-	err := remove(v.path(unfinishedFile))
+	err := safefile.Remove(v.path(diskfile.UnfinishedFile))
 	if p.Uses(vmspec.MemoryDisk) {
 		err = errors.Join(err, snapshot(p, monitor.Delete), v.emptyMemoryDisk(p, q))
 	}
@@ -252,10 +231,10 @@ func (v *VM) forgetMemory(p *process, q monitor.Monitor) {
 // emptyMemoryDisk frees the space of a memory that was loaded. qcow2 keeps it after the end of the disk, even without
 // the snapshot. So the disk grows over it, and shrinks again.
 func (v *VM) emptyMemoryDisk(p *process, q monitor.Monitor) error {
-	const gap = clusterSize / 8 * clusterSize // the memory begins with the next L2 table
+	const gap = diskfile.ClusterSize / 8 * diskfile.ClusterSize // the memory begins with the next L2 table
 	disk := v.path(vmspec.MemoryDisk)
-	info, statErr := statFile(disk)
-	size, err := qcow2Size(disk)
+	info, statErr := safefile.Stat(disk)
+	size, err := diskfile.Qcow2Size(disk)
 	if err := errors.Join(statErr, err); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -40,12 +41,12 @@ func TestSuspendUnsynced(t *testing.T) {
 		v.wantEvent(want)
 		v.wantEvent(reasonSuspended)
 		waitUntil(t, "qemu ends", func() bool { _, err := v.findQemu(); return err != nil })
-		saved, err := os.ReadFile(v.path(savedFile))
+		saved, err := os.ReadFile(v.path(diskfile.SavedFile))
 		rest, found := bytes.CutPrefix(saved, []byte(`{"definition":1,`))
 		if !found {
 			t.Fatalf("got %s, want a version", saved)
 		}
-		succeed(t, err, os.WriteFile(v.path(savedFile), append([]byte("{"), rest...), 0o600))
+		succeed(t, err, os.WriteFile(v.path(diskfile.SavedFile), append([]byte("{"), rest...), 0o600))
 		runSuspending(t, v.claim, args).wantEvent(reasonResumed)
 	}
 }
@@ -83,7 +84,7 @@ func TestFailedSave(t *testing.T) {
 	v.wantEvent(reasonFailedFlush)
 	v.wantEvent(reasonFailedSuspend)
 	v.awaitGuest()
-	succeed(t, checkQcow2(outside))
+	succeed(t, diskfile.CheckQcow2(outside))
 }
 
 // The fingerprint of a released definition never changes.
@@ -97,10 +98,10 @@ func TestFingerprintOfDefinitions(t *testing.T) {
 			`"local/vol-a.img":"262144 7"}}`,
 	}
 	v := newTestVM(t, t.TempDir())
-	for _, file := range []string{vmspec.RootDisk, vmspec.MemoryDisk, vmspec.FirmwareVars, dataDisk} {
+	for _, file := range []string{vmspec.RootDisk, vmspec.MemoryDisk, vmspec.FirmwareVars, diskfile.DataDisk} {
 		succeed(t, os.Chtimes(writeOverlay(t, v.path(file), "", ""), time.Time{}, time.Unix(0, 7)))
 	}
-	succeed(t, os.Symlink(v.path(dataDisk), v.path("local/vol-a.img")))
+	succeed(t, os.Symlink(v.path(diskfile.DataDisk), v.path("local/vol-a.img")))
 	qemu := qemuproc.Parse(strings.Fields("qemu -name a -netdev user -monitor " + v.path("qm.sock") +
 		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs + vmdefinition.OpenOnce + addedArgs +
 		" -uuid a -global b"))

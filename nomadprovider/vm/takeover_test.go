@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
@@ -45,7 +46,7 @@ func TestSuspendAfterAgentRestart(t *testing.T) {
 	m.Update(v.record.Name, run)                                            // runs.begin
 	v.manage()                                                              // Agent.resumeVMs
 	go m.Stop(podruns.Allocation(v.record.Name), time.Now().Add(time.Hour)) // runs.loaded is closed
-	for end := time.Now().Add(15 * time.Second); !exists(v.path(savedFile)); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(15 * time.Second); !v.files().Has(diskfile.SavedFile); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("the memory is not saved; asked to shut down instead: %v", v.command.stop.Load() == v.socketID())
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/confine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/swtpmprofile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -124,7 +125,7 @@ func (v *VM) stopTPM() {
 // openTPMState opens the directory of swtpm, and gives it to the user. A restored volume may have another owner.
 func (v *VM) openTPMState(user int) (*os.File, error) {
 	var state *safedir.Dir
-	err := withEntry(v.path(vmspec.TPMState), func(d *safedir.Dir, name string) (err error) {
+	err := safefile.WithEntry(v.path(vmspec.TPMState), func(d *safedir.Dir, name string) (err error) {
 		if err = d.Mkdir(name, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
 			state, err = d.Sub(name)
 		}

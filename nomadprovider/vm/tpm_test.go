@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -24,7 +25,7 @@ func TestTPMIsConfined(t *testing.T) {
 	v.manage()
 	v.awaitGuest()
 	state, err := os.Stat(v.path(vmspec.TPMState))
-	succeed(t, err, checkFile(v.path(vmspec.TPMState+"/tpm2-00.permall")))
+	succeed(t, err, safefile.Check(v.path(vmspec.TPMState+"/tpm2-00.permall")))
 	proc := ""
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, p := range all {

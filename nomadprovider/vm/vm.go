@@ -16,6 +16,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
@@ -72,6 +73,8 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 	}
 	return v, v.console.resume()
 }
+
+func (v *VM) files() diskfile.Dir { return diskfile.Dir(v.dir) }
 
 func (v *VM) path(name string) string { return filepath.Join(v.dir, name) }
 

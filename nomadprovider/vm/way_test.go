@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
@@ -222,7 +223,7 @@ func TestGuestProgram(t *testing.T) {
 	if code, err := v.ExecInTerminal(t.Context(), []string{"tty"}, nil, &out, nil); out.String() != "/dev/pts/0\r\n" {
 		t.Fatalf("got %q, exit code %d and error %v", out.String(), code, err)
 	}
-	waitUntil(t, "the guest has the files", func() bool { return !exists(outdatedMark(v.archive)) })
+	waitUntil(t, "the guest has the files", func() bool { return !safefile.Exists(outdatedMark(v.archive)) })
 
 	t.Log("the command gets its signal, and ends while the agent is down")
 	v.want(`kill -STOP $(cat /dev/nomad-kubelet/pid)`, "") // SIGTERM stays pending

@@ -1,4 +1,4 @@
-package vm
+package diskfile
 
 import (
 	"bytes"
@@ -31,19 +31,19 @@ func convertRaw(ctx context.Context, to io.WriterAt, from io.Reader, size uint64
 	next := uint64(1)         // the first free cluster
 	var err error
 	put := func(data []byte) (offset uint64) {
-		offset = next * clusterSize
-		clusters := divideUp(uint64(len(data)), clusterSize)
+		offset = next * ClusterSize
+		clusters := DivideUp(uint64(len(data)), ClusterSize)
 		if next += clusters; err == nil {
-			_, err = to.WriteAt(append(data, make([]byte, clusters*clusterSize-uint64(len(data)))...), int64(offset))
+			_, err = to.WriteAt(append(data, make([]byte, clusters*ClusterSize-uint64(len(data)))...), int64(offset))
 		}
 		return offset
 	}
 	var l1 []byte
-	cluster, zeroes := make([]byte, clusterSize), make([]byte, clusterSize)
+	cluster, zeroes := make([]byte, ClusterSize), make([]byte, ClusterSize)
 	for left := size; left > 0 && err == nil; err = errors.Join(err, ctx.Err()) {
-		l2 := make([]byte, clusterSize)
+		l2 := make([]byte, ClusterSize)
 		for at := 0; at < len(l2) && left > 0; at += 8 {
-			data := cluster[:min(left, clusterSize)]
+			data := cluster[:min(left, ClusterSize)]
 			if _, err := io.ReadFull(from, data); err != nil {
 				return err
 			}
@@ -59,14 +59,14 @@ func convertRaw(ctx context.Context, to io.WriterAt, from io.Reader, size uint64
 	}
 	// The refcounts also count their own clusters.
 	var blocks, tables uint64
-	for blocks*clusterSize/2 < next+blocks+tables {
+	for blocks*ClusterSize/2 < next+blocks+tables {
 		blocks++
-		tables = divideUp(blocks*8, clusterSize)
+		tables = DivideUp(blocks*8, ClusterSize)
 	}
 	first := put(bytes.Repeat([]byte{0, 1}, int(next+blocks+tables)))
 	var table []byte
 	for i := range blocks {
-		table = binary.BigEndian.AppendUint64(table, first+i*clusterSize)
+		table = binary.BigEndian.AppendUint64(table, first+i*ClusterSize)
 	}
 	h.RefcountOffset, h.RefcountClusters = put(table), uint32(tables)
 	if err != nil {
@@ -75,4 +75,5 @@ func convertRaw(ctx context.Context, to io.WriterAt, from io.Reader, size uint64
 	return binary.Write(io.NewOffsetWriter(to, 0), binary.BigEndian, h)
 }
 
-func divideUp(n, by uint64) uint64 { return (n + by - 1) / by }
+// DivideUp divides, and rounds up.
+func DivideUp(n, by uint64) uint64 { return (n + by - 1) / by }

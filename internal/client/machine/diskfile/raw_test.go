@@ -1,4 +1,4 @@
-package vm
+package diskfile
 
 import (
 	"os"
@@ -12,11 +12,11 @@ import (
 func TestKeepDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk.img")
-	if err := makeRawDisk(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 8, ReadOnly: true}); err == nil ||
+	if err := MakeRaw(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 8, ReadOnly: true}); err == nil ||
 		!strings.Contains(err.Error(), "has no disk.img") {
 		t.Errorf("missing read-only disk: %v", err)
 	}
-	if err := makeRawDisk(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 8}); err != nil {
+	if err := MakeRaw(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 8}); err != nil {
 		t.Fatal(err)
 	}
 	info, err := os.Stat(disk)
@@ -27,7 +27,7 @@ func TestKeepDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, readOnly := range []bool{false, true} {
-		if err := makeRawDisk(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 16, ReadOnly: readOnly}); err != nil {
+		if err := MakeRaw(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 16, ReadOnly: readOnly}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -58,7 +58,7 @@ func TestKeepDiskRefusesOthers(t *testing.T) {
 		if err := put(dir, disk); err != nil {
 			t.Fatal(err)
 		}
-		if err := makeRawDisk(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 8}); err == nil {
+		if err := MakeRaw(agentapi.Entry{Disk: disk, Raw: true, SizeMB: 8}); err == nil {
 			t.Errorf("%s: accepted as a disk", name)
 		}
 	}

@@ -1,0 +1,42 @@
+package diskfile
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+)
+
+// HasGrown reports whether a claim is larger than its disk. The file in a Nomad host volume may be somebody's image,
+// and keeps its size.
+func HasGrown(e agentapi.Entry, disk fs.FileInfo) bool {
+	return e.Persistent != "" && !e.ReadOnly && disk.Size() < e.SizeMB*mebibyte
+}
+
+// MakeRaw creates the disk of a persistent volume, unless it exists: an empty, sparse, unformatted file.
+//
+// qemu runs as root on the client and opens the disk by its path. A container that used the volume earlier may have
+// put a link to another file at that path. So MakeRaw accepts only a regular file without other hard links.
+func MakeRaw(e agentapi.Entry) error {
+	info, err := safefile.Stat(e.Disk)
+	switch {
+	case err == nil:
+		if HasGrown(e, info) {
+			return safefile.Truncate(e.Disk, e.SizeMB*mebibyte)
+		}
+		return nil
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	case e.ReadOnly:
+		return fmt.Errorf("the volume has no %s, and it cannot be created because the volume is read-only",
+			filepath.Base(e.Disk))
+	}
+	return safefile.WithEntry(e.Disk, func(d *safedir.Dir, name string) error {
+		return d.Create(name, func(f *os.File) error { return f.Truncate(e.SizeMB * mebibyte) })
+	})
+}
