@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -49,7 +49,7 @@ func (v *VM) Capture(
 	if p == nil {
 		return nil, c.Moment, errors.New("the VM does not run: wait for its start, or stop its pod")
 	} else if !p.Control {
-		return nil, c.Moment, errNoControl
+		return nil, c.Moment, machine.ErrNoControl
 	}
 	all := v.claimDisks(p.Process)
 	var disks []claimDisk
@@ -67,10 +67,7 @@ func (v *VM) Capture(
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go p.disks.watchCopies(ctx, cancel)
-	done := make(chan error, 1)
-	go func() {
-		done <- v.withDisks(ctx, p, func(ctx context.Context) error { return v.capture(ctx, p, c, disks) })
-	}()
+	done := v.withDisks(ctx, p, func(ctx context.Context) error { return v.capture(ctx, p, c, disks) })
 	var err error
 	select {
 	case err = <-done:
@@ -105,14 +102,14 @@ func (w *diskWork) watchCopies(ctx context.Context, stalled func(error)) {
 func (v *VM) capture(ctx context.Context, p *process, c *capture, disks []claimDisk) error {
 	err := v.begin(ctx, p, c, disks)
 	for try := 1; try < captureTries && errors.Is(err, errFirmwareChanged); try++ {
-		if err = errors.Join(v.dropCopies(p.ctx, p), c.discard()); err == nil {
+		if err = errors.Join(v.dropCopies(p.Context(), p), c.discard()); err == nil {
 			err = v.begin(ctx, p, c, disks)
 		}
 	}
 	if err == nil {
 		err = v.awaitCopies(ctx, p, len(disks))
 	}
-	if dropped := v.dropCopies(p.ctx, p); err == nil { // qemu writes its last tables when it closes a file
+	if dropped := v.dropCopies(p.Context(), p); err == nil { // qemu writes its last tables when it closes a file
 		err = dropped
 	}
 	for _, d := range c.disks {
@@ -125,23 +122,20 @@ func (v *VM) capture(ctx context.Context, p *process, c *capture, disks []claimD
 
 // begin fixes the moment.
 func (v *VM) begin(ctx context.Context, p *process, c *capture, disks []claimDisk) error {
-	var unfrozen error
-	err := v.request(ctx, p, func(q monitor.Monitor, status monitor.Status) error {
-		if status != monitor.Running {
-			return fmt.Errorf("the guest does not run (%.20s): try again when it does, or stop its pod", status)
-		}
-		p.disks.tidy, unfrozen = false, v.checkPorts(p, q)
-		for i, d := range disks {
-			target, err := addTarget(ctx, q, i, d, c.create)
-			if err != nil {
-				return err
-			}
-			c.disks = append(c.disks, target)
-		}
-		return nil
-	})
+	phase, err := p.Phase(ctx)
 	if err != nil {
 		return err
+	} else if phase != machine.Running {
+		return fmt.Errorf("the guest does not run (%s): try again when it does, or stop its pod", phase)
+	}
+	p.disks.tidy = false
+	unfrozen := v.checkPorts(ctx, p)
+	for i, d := range disks {
+		target, err := addTarget(ctx, p.Monitor, i, d, c.create)
+		if err != nil {
+			return err
+		}
+		c.disks = append(c.disks, target)
 	}
 	var thaw func() error
 	if unfrozen == nil {
@@ -173,9 +167,7 @@ func (v *VM) cut(ctx context.Context, p *process, c *capture, disks []claimDisk)
 	for _, d := range disks {
 		drives = append(drives, d.ID)
 	}
-	err = v.request(ctx, p, func(q monitor.Monitor, _ monitor.Status) error {
-		return q.StartCopies(ctx, drives, p.disks.speed.Load())
-	})
+	err = p.Monitor.StartCopies(ctx, drives, p.disks.speed.Load())
 	if c.At = time.Now(); err != nil || !hasRoot {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
@@ -256,17 +257,14 @@ func TestCaptureIsInterrupted(t *testing.T) {
 
 	result = v.beginCapture(t.Context())
 	v.suspendNow()
-	if err := <-result; !errors.Is(err, errSuspended) {
+	if err := <-result; !errors.Is(err, machine.ErrSuspended) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // successor returns the VM as the next agent has it.
 func (v diskVM) successor() diskVM {
-	next := *v.testVM
-	next.VM = &VM{dir: v.dir, record: v.record, log: v.log, archive: v.archive, locks: v.locks}
-	next.console = v.console
-	return diskVM{&next, v.data, v.scratch}
+	return diskVM{v.otherAgent(), v.data, v.scratch}
 }
 
 // manageUntilKill is [testVM.manage] for an agent that ends before qemu.
@@ -303,15 +301,14 @@ func TestNextAgentDropsCopyBeforeSave(t *testing.T) {
 	v = v.successor()
 	qemu, err := v.findQemu()
 	succeed(t, err)
-	p := v.newProcess(t.Context(), qemu)
-	v.process.Store(p)
+	left := make(chan []string, 2)
+	v.VM.events = func(agentapi.Event) { left <- v.leftovers() } // the first is about the sync before the save
+	v.process.Store(v.newProcess(t.Context(), qemu))
 	if len(v.leftovers()) == 0 {
 		t.Fatal("the agent has left nothing, so the test shows nothing")
 	}
 	v.suspendNow()
-	p.disks.busy.Lock()
-	defer p.disks.busy.Unlock()
-	if !p.disks.tidy {
+	if len(<-left) > 0 {
 		t.Error("the copy has run during the save")
 	}
 }
@@ -409,7 +406,8 @@ func TestCaptureStalls(t *testing.T) {
 		const moving = time.Hour
 		v, volume := pretendDisk(t)
 		work, begin := &v.process.Load().disks, time.Now()
-		work.busy.Lock()
+		v.process.Load().Begin(t.Context(), machine.Routine, func(ctx context.Context) error { <-ctx.Done(); return nil })
+		synctest.Wait()
 		go func() {
 			for time.Since(begin) < moving && timeutil.Sleep(t.Context(), time.Minute) {
 				work.copied.Add(1)

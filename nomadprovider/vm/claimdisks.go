@@ -2,7 +2,6 @@ package vm
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,8 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -43,9 +41,6 @@ func (v *VM) claimDisks(qemu *qemuproc.Process) (disks []claimDisk) {
 	return disks
 }
 
-// runs reports whether qemu has opened its disks, also if this agent has not taken it over yet.
-func (v *VM) runs() bool { return v.awaitsTakeover() || v.process.Load() != nil }
-
 // Writes reports whether the VM runs, and can write to a disk in the directory of a volume. qemu must have it open,
 // because a guest that has taken over its qemu can change the arguments that the next agent reads.
 func (v *VM) Writes(volume string) bool {
@@ -64,8 +59,6 @@ func (v *VM) Writes(volume string) bool {
 
 // diskWork is the state of the disks of one qemu process.
 type diskWork struct {
-	// busy is held during a copy or a growth. Both give it up when a suspend begins.
-	busy sync.Mutex
 	// changed gets a value when there may be work for [VM.tendDisks].
 	changed chan struct{}
 	// growth maps the ID of a drive to its [growth].
@@ -74,7 +67,7 @@ type diskWork struct {
 	copied atomic.Int64
 	// speed limits new copies, in bytes per second. Only tests set it, to act while a copy runs.
 	speed atomic.Int64
-	// tidy is true while qemu has nothing of a copy. It needs busy.
+	// tidy is true while qemu has nothing of a copy. Only an operation uses it.
 	tidy bool
 }
 
@@ -85,61 +78,14 @@ func (w *diskWork) poke() {
 	}
 }
 
-// endDiskWork returns when the guest is thawed, and no copy can delay a save, such as that of a killed agent. Set
-// [process.saving] first.
-func (v *VM) endDiskWork(p *process) {
-	p.disks.busy.Lock()
-	defer p.disks.busy.Unlock()
-	if err := v.dropCopies(p.ctx, p); err != nil && p.ctx.Err() == nil {
-		v.log.Warn("ending copies of VM before its save failed", "error", err)
-	}
-}
-
-var (
-	errEnded     = errors.New("the VM has ended")
-	errSuspended = errors.New("the VM is being suspended: try again when its pod has ended")
-)
-
-// diskPoll is the interval at which work on the disks looks at its state.
-const diskPoll = 50 * time.Millisecond
-
-// withDisks calls f when no other work on the disks runs. Its context also ends with the VM, and before a suspend.
-func (v *VM) withDisks(ctx context.Context, p *process, f func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(p.ctx, func() { cancel(errEnded) })()
-	go func() {
-		for timeutil.Sleep(ctx, diskPoll) {
-			if p.saving.Load() {
-				cancel(errSuspended)
-			}
+// withDisks begins an operation on the disks.
+func (v *VM) withDisks(ctx context.Context, p *process, f func(context.Context) error) <-chan error {
+	return p.Begin(ctx, machine.Routine, func(ctx context.Context) error {
+		if err := v.dropCopies(ctx, p); err != nil {
+			return err
 		}
-	}()
-	for !p.disks.busy.TryLock() {
-		if !timeutil.Sleep(ctx, diskPoll) {
-			return context.Cause(ctx)
-		}
-	}
-	defer p.disks.busy.Unlock()
-	if p.saving.Load() {
-		return errSuspended
-	}
-	err := v.dropCopies(ctx, p)
-	if err == nil {
-		err = f(ctx)
-	}
-	switch {
-	case err != nil && ctx.Err() != nil:
-		return context.Cause(ctx)
-	case monitor.Disconnected(err):
-		return errEnded
-	}
-	return err
-}
-
-// request is [VM.controlUntil] for requests that take no time of their own.
-func (v *VM) request(ctx context.Context, p *process, f func(q monitor.Monitor, status monitor.Status) error) error {
-	return v.controlUntil(ctx, p, p.Monitor, f)
+		return f(ctx)
+	})
 }
 
 // tendDisks grows the disks with their claims until qemu ends. It also removes what a failed copy has left in qemu,
@@ -151,13 +97,13 @@ func (v *VM) tendDisks(p *process) {
 	}
 	for pause := minRetry; ; {
 		var retry <-chan time.Time
-		if v.withDisks(p.ctx, p, func(ctx context.Context) error { return v.growDisks(ctx, p) }) == nil {
+		if <-v.withDisks(p.Context(), p, func(ctx context.Context) error { return v.growDisks(ctx, p) }) == nil {
 			pause = minRetry
 		} else {
 			retry, pause = time.After(pause), min(2*pause, longestPause)
 		}
 		select {
-		case <-p.ctx.Done():
+		case <-p.Context().Done():
 			return
 		case <-p.disks.changed:
 		case <-retry:

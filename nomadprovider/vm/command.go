@@ -31,16 +31,13 @@ type commandState struct {
 	exists atomic.Bool
 	// stop and kill hold the [VM.socketID] of the qemu process that must end. stopChanged announces a new stop.
 	stop, kill  atomic.Value
-	stopChanged chan struct{}
+	stopChanged broadcast
 }
 
 // shutDown asks the guest to end: with the stop signal if it has a command, and otherwise with the power button.
 func (v *VM) shutDown(ctx context.Context) error {
 	v.command.stop.Store(v.socketID())
-	select {
-	case v.command.stopChanged <- struct{}{}:
-	default:
-	}
+	v.command.stopChanged.announce()
 	if !v.command.exists.Load() {
 		return v.PressPowerButton(ctx)
 	}
@@ -58,12 +55,8 @@ const (
 // forwardStop waits for [VM.shutDown], and sends the stop signal once. While no command runs, it presses the power button
 // again and again, because a guest that boots misses it. A command still gets the signal when it begins.
 func (v *VM) forwardStop(ctx context.Context, id string, e Exit) {
-	for v.command.stop.Load() != id {
-		select {
-		case <-v.command.stopChanged:
-		case <-ctx.Done():
-			return
-		}
+	if v.command.stopChanged.waitWhile(ctx, func() bool { return v.command.stop.Load() != id }); ctx.Err() != nil {
+		return
 	}
 	var pressed time.Time
 	var warn sync.Once // the guest can cause the errors

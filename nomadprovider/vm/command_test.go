@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 )
 
@@ -39,7 +40,7 @@ func TestGuestEvadesStopSignal(t *testing.T) {
 	}()
 	var log bytes.Buffer
 	v := &VM{dir: machine.dir, log: hclog.New(&hclog.LoggerOptions{Output: &log})}
-	p := &process{ctx: ctx, link: &link{changed: make(chan struct{})}}
+	p := v.newProcess(ctx, &qemuproc.Process{Drives: []qemuproc.Drive{{File: guestapi.Disk}}})
 	v.process.Store(p)
 	v.command.exists.Store(true)
 	v.command.stop.Store("id")

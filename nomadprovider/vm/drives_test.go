@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
@@ -76,7 +78,7 @@ func newTestVM(t *testing.T, claim string) *testVM {
 	t.Helper()
 	v, record := &testVM{t: t, claim: claim, events: make(chan string, 100)}, testRecord(t)
 	record.Event = func(e agentapi.Event) { v.events <- e.Reason + ": " + e.Message }
-	v.VM = &VM{dir: taskDir(t), record: record, log: hclog.NewNullLogger(), archive: t.TempDir() + "/pod.tar"}
+	v.VM = newVM(taskDir(t), t.TempDir(), record, hclog.NewNullLogger())
 	v.console = *resumeConsole(t, t.TempDir(), t.TempDir())
 	v.locks = claimlock.Dir(t.TempDir())
 	succeed(t, os.Symlink(claim, v.path(vmspec.State)))
@@ -107,14 +109,32 @@ func (v *testVM) manage() {
 	v.t.Cleanup(func() { cancel(); succeed(v.t, <-ended) })
 }
 
+// awaitGuest returns when the guest runs, and the operation that has started it is over.
 func (v *testVM) awaitGuest() {
 	v.t.Helper()
-	waitUntil(v.t, "the guest runs", func() (runs bool) {
-		if p := v.process.Load(); p != nil {
-			succeed(v.t, v.control(p, func(_ monitor.Monitor, status monitor.Status) error { runs = status == monitor.Running; return nil }))
-		}
-		return runs
+	waitUntil(v.t, "the guest runs", func() bool {
+		var phase machine.Phase
+		p := v.process.Load()
+		return p != nil && p.Do(v.t.Context(), machine.Routine, func(ctx context.Context) (err error) {
+			phase, err = p.Phase(ctx)
+			return err
+		}) == nil && phase == machine.Running
 	})
+}
+
+// otherAgent returns the VM as an earlier or a later agent has it.
+func (v *testVM) otherAgent() *testVM {
+	other := *v
+	other.VM = newVM(v.dir, filepath.Dir(v.archive), v.record, v.log)
+	other.locks, other.programDir, other.console = v.locks, v.programDir, v.console
+	return &other
+}
+
+// takeOverNow skips the checks before a start.
+func (v *testVM) takeOverNow() {
+	var running sync.WaitGroup
+	running.Go(func() { v.takeOver(v.newProcess(v.t.Context(), v.qemu())) })
+	v.t.Cleanup(running.Wait)
 }
 
 func (v *testVM) wantEvent(want string) {
@@ -172,7 +192,7 @@ func TestOpenedDriveIsChecked(t *testing.T) {
 	v.status()
 	succeed(t, err, os.Remove(disk))
 	writeOverlay(t, disk, "", "")
-	defer v.afterStart(t.Context(), v.qemu())()
+	v.takeOverNow()
 	v.wantEvent("root.qcow2 was replaced")
 }
 

@@ -23,7 +23,7 @@ type Exit struct {
 	Port string
 	// File is the path where qemu saves all output of the serial port. The first line is the exit code.
 	File string
-	// Monitor is the socket of a qemu monitor (QMP). Nothing else may connect to this socket.
+	// Monitor is the socket of a qemu monitor (QMP). The agent does not use this field.
 	Monitor string
 	Log     hclog.Logger
 }
@@ -38,21 +38,24 @@ const crashedCode = 1
 // By itself, qemu exits with 0 whenever the guest shuts down, and Nomad would not restart an interrupted command.
 //
 // qemu's exit code is not always exact (see [monitor.Monitor.Exit]), so the pod's status uses the exit code in [Exit.File].
-func (v *VM) superviseCommand(ctx context.Context) {
-	e := Exit{Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Monitor: v.path(vmspec.QMPMonitor), Log: v.log}
+func (v *VM) superviseCommand(p *process) {
+	ctx := p.Context()
+	if !v.command.exists.Load() {
+		v.forwardStop(ctx, v.socketID(), Exit{})
+		return
+	}
+	e := Exit{Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Log: v.log}
 	for {
-		if p := v.process.Load(); p != nil {
-			if err := v.superviseProcess(ctx, p, e); err != nil && ctx.Err() == nil && !monitor.Disconnected(err) {
-				e.Log.Warn("setting the exit code of a VM failed", "error", err)
-			}
-		}
+		err := v.superviseProcess(ctx, p, e)
 		if !timeutil.Sleep(ctx, retryPause) {
 			return
+		}
+		if err != nil && !monitor.Disconnected(err) {
+			e.Log.Warn("setting the exit code of a VM failed", "error", err)
 		}
 	}
 }
 
-// superviseProcess is [VM.superviseCommand] for one qemu process.
 func (v *VM) superviseProcess(ctx context.Context, p *process, e Exit) error {
 	var all sync.WaitGroup
 	defer all.Wait()

@@ -79,16 +79,16 @@ func argsOfDefinition(args []string, definition int) (kept []string) {
 }
 
 // fingerprint describes a VM whose guest does not run.
-func (v *VM) fingerprint(p *process, q monitor.Monitor, s *vmspec.Suspend) (f fingerprint, err error) {
-	version, err := q.Version(p.ctx)
+func (v *VM) fingerprint(p *process, s *vmspec.Suspend) (f fingerprint, err error) {
+	version, err := p.Monitor.Patient().Version(p.Context())
 	if err != nil {
 		return f, err
 	}
-	cpu, err := q.CPU(p.ctx)
+	cpu, err := p.Monitor.Patient().CPU(p.Context())
 	if err != nil {
 		return f, err
 	}
-	machine, err := q.MachineType(p.ctx)
+	machine, err := p.Monitor.Patient().MachineType(p.Context())
 	if err != nil {
 		return f, err
 	}
@@ -98,14 +98,14 @@ func (v *VM) fingerprint(p *process, q monitor.Monitor, s *vmspec.Suspend) (f fi
 }
 
 // fingerprints returns the fingerprint of a saved memory, and the one of the VM to compare it with.
-func (v *VM) fingerprints(p *process, q monitor.Monitor, s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
+func (v *VM) fingerprints(p *process, s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
 	if json.Unmarshal(saved, &then) != nil {
 		return then, now, errors.New("its description is damaged")
 	}
 	// A machine has all devices of the earlier definitions. The guest finds the others at its next boot.
 	part := *s
 	part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
-	if now, err = v.fingerprint(p, q, &part); err == nil {
+	if now, err = v.fingerprint(p, &part); err == nil {
 		now.setArgs(respell(now.args, parseQemuVersion(now.Qemu), parseQemuVersion(then.Qemu)))
 	}
 	return then, now, err
@@ -178,8 +178,8 @@ func (v *VM) settleDisks(p *process) error {
 		coarse = coarse || changed.Nanosecond() == 0
 		return err
 	})
-	if err == nil && coarse && !timeutil.Sleep(p.ctx, time.Second) {
-		return p.ctx.Err()
+	if err == nil && coarse && !timeutil.Sleep(p.Context(), time.Second) {
+		return p.Context().Err()
 	}
 	return err
 }

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"syscall"
 	"time"
-
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 )
 
 // The guest has a third of the remaining grace period for its sync, because the save needs the rest.
@@ -18,8 +16,8 @@ const (
 
 // flushGuest makes a running guest write its cache to its disks, because a saved memory may not fit later. It does not
 // freeze the file systems: the guest would resume frozen if the thaw failed.
-func (v *VM) flushGuest(p *process, q monitor.Monitor) error {
-	if err := v.checkPorts(p, q); err != nil {
+func (v *VM) flushGuest(p *process) error {
+	if err := v.checkPorts(p.Context(), p); err != nil {
 		return err
 	}
 	limit := defaultFlush
@@ -28,7 +26,7 @@ func (v *VM) flushGuest(p *process, q monitor.Monitor) error {
 			limit = min(max(time.Until(deadline)/3, 0), longestFlush)
 		}
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, limit)
+	ctx, cancel := context.WithTimeout(p.Context(), limit)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- v.syncInGuest(ctx) }() // it can go on after the timeout, to kill the command

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
@@ -64,10 +65,10 @@ func (v *VM) growDisks(ctx context.Context, p *process) (all error) {
 		case err != nil:
 			g.problem = fmt.Sprintf("%.300s", err)
 			if g.failures++; g.failures == quietFailures+1 {
-				v.event(true, reasonFailedResize, "Cannot grow %s: %s", d, g.problem)
+				v.events.Warn(reasonFailedResize, "Cannot grow %s: %s", d, g.problem)
 			}
 		case g.resized:
-			v.event(false, reasonResized, "The VM has %d MiB in %s", g.size/mebibyte, d)
+			v.events.Note(reasonResized, "The VM has %d MiB in %s", g.size/mebibyte, d)
 			fallthrough
 		default:
 			g = growth{size: g.size}
@@ -90,26 +91,15 @@ func (d claimDisk) String() string {
 
 // growDisk grows a disk, and the file system of a mounted claim. The root disk has partitions of the guest's choice.
 func (v *VM) growDisk(ctx context.Context, p *process, d claimDisk, want int64, g *growth) error {
-	var size int64
-	err := v.request(ctx, p, func(q monitor.Monitor, status monitor.Status) (err error) {
-		if size, err = q.SizeOf(ctx, d.ID); err != nil || size >= want {
-			return err
+	size, err := p.Monitor.SizeOf(ctx, d.ID)
+	if err == nil && size < want {
+		if size, err = v.prepareGrowth(ctx, p, d, want); err == nil {
+			g.resized = true
+			err = p.Monitor.Resize(ctx, d.ID, size)
 		}
-		if status == monitor.NotStarted || status == monitor.Paused { // a saved memory fits only the disks as they are
-			return errors.New("the guest does not run")
-		}
-		if size = want; d.Claim {
-			info, err := safefile.Stat(d.path())
-			if err := errors.Join(err, v.markGrowing()); err != nil {
-				return err
-			}
-			size = max(want, int64(diskfile.DivideUp(uint64(info.Size()), mebibyte))*mebibyte) // qemu would cut a larger file
-		}
-		g.resized = true
-		return q.Resize(ctx, d.ID, size)
-	})
+	}
 	if err == nil && d.Claim && v.files().Has(diskfile.GrowingFile) {
-		if err = v.request(ctx, p, func(q monitor.Monitor, _ monitor.Status) error { return v.checkPorts(p, q) }); err == nil {
+		if err = v.checkPorts(ctx, p); err == nil {
 			err = v.growFileSystem(ctx, serialOf(p.Args, d.ID), size)
 		}
 		if err != nil {
@@ -120,6 +110,24 @@ func (v *VM) growDisk(ctx context.Context, p *process, d claimDisk, want int64, 
 		g.size = size
 	}
 	return err
+}
+
+// prepareGrowth returns the size to which qemu may grow a disk now.
+func (v *VM) prepareGrowth(ctx context.Context, p *process, d claimDisk, want int64) (int64, error) {
+	switch phase, err := p.Phase(ctx); {
+	case err != nil:
+		return 0, err
+	case !phase.Alive() && phase != machine.Ended: // a saved memory fits only the disks as they are
+		return 0, errors.New("the guest does not run")
+	case !d.Claim:
+		return want, nil
+	}
+	info, err := safefile.Stat(d.path())
+	if err := errors.Join(err, v.markGrowing()); err != nil {
+		return 0, err
+	}
+	// qemu would cut a larger file.
+	return max(want, int64(diskfile.DivideUp(uint64(info.Size()), mebibyte))*mebibyte), nil
 }
 
 // serialOf returns the serial number of the device with a drive.
@@ -167,7 +175,7 @@ func (v *VM) growsLater() bool {
 // reportNoGrowth is for a file that grows under a qemu without [vmspec.Control].
 func (v *VM) reportNoGrowth(file string) error {
 	volume := filepath.Base(filepath.Dir(file))
-	v.event(true, reasonFailedResize, "Cannot grow the disk in PersistentVolume %s: %v", volume, errNoControl)
+	v.events.Warn(reasonFailedResize, "Cannot grow the disk in PersistentVolume %s: %v", volume, machine.ErrNoControl)
 	return v.markGrowing()
 }
 
@@ -181,7 +189,7 @@ func (v *VM) Lacks(volume string, capacity int64) string {
 	for _, d := range v.claimDisks(p.Process) {
 		g := p.disks.growthOf(d)
 		if !p.Control && v.files().Has(diskfile.GrowingFile) {
-			g.problem = errNoControl.Error()
+			g.problem = machine.ErrNoControl.Error()
 		} else if !p.Control {
 			g.size = v.wantedSize(d)
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -75,7 +76,7 @@ func TestDisksWithoutControlSocket(t *testing.T) {
 	succeed(t, v.MakeClaimDisk(disk))
 	v.awaitEvent("recreate the pod")
 	_, _, err := v.Capture(t.Context(), []string{v.data}, v.create)
-	if lacks := v.Lacks(v.data, 2*mebibyte); lacks != errNoControl.Error() || err != errNoControl {
+	if lacks := v.Lacks(v.data, 2*mebibyte); lacks != machine.ErrNoControl.Error() || err != machine.ErrNoControl {
 		t.Errorf("the guest lacks %q, and a copy gets %v", lacks, err)
 	}
 }

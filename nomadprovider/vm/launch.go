@@ -3,22 +3,19 @@ package vm
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
-	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -37,13 +34,7 @@ const (
 
 // process is a qemu process whose start the agent has allowed.
 type process struct {
-	*qemuproc.Process
-	ctx     context.Context // ends with the process or the agent
-	Monitor monitor.Monitor
-	// control is held while the socket vmspec.Control is in use.
-	control sync.Mutex
-	// saving is true from the request to suspend until the end of the process, or the failure of the save.
-	saving atomic.Bool
+	*machine.Machine
 	// link is nil if the machine has no port for the guest program.
 	link *link
 	// usesGuestAgent is true after the event about qemu-guest-agent.
@@ -52,24 +43,22 @@ type process struct {
 }
 
 func (v *VM) newProcess(ctx context.Context, qemu *qemuproc.Process) *process {
-	socket := vmspec.Control
-	if !qemu.Control {
-		socket = vmspec.QMPMonitor
+	p := &process{Machine: machine.New(ctx, machine.Config{
+		Process: qemu, Dir: v.files(), Limits: &v.limits, Events: v.events, Log: v.log,
+		Suspends: func() bool { m, _ := v.machine(); return suspends(m) },
+	})}
+	p.disks.changed = make(chan struct{}, 1)
+	if qemu.Uses(guestapi.Disk) {
+		p.link = &link{changed: make(chan struct{})}
 	}
-	return &process{Process: qemu, ctx: ctx, Monitor: monitor.New(ctx, v.path(socket))}
-}
-
-func (v *VM) event(warning bool, reason, format string, args ...any) {
-	if v.record.Event != nil {
-		v.record.Event(agentapi.Event{Warning: warning, Reason: reason, Message: fmt.Sprintf(format, args...)})
-	}
+	return p
 }
 
 // reportStart records an event for an error that prevents the start, unless the last one was the same.
 func (v *VM) reportStart(err error) error {
 	if err != nil && err.Error() != v.startError {
 		v.startError = err.Error()
-		v.event(true, reasonFailedStart, "Cannot start the VM: %v", err)
+		v.events.Warn(reasonFailedStart, "Cannot start the VM: %v", err)
 	}
 	return err
 }
@@ -93,7 +82,7 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 		err = v.forgetGrowth()
 	}
 	if err == nil {
-		err = v.joinCgroup(qemu)
+		err = v.limits.Join(qemu)
 	}
 	if err == nil && qemu.TPM {
 		err = v.startTPM(qemu.PID, m.TPMUser)
@@ -121,34 +110,30 @@ func (v *VM) makeJail() error {
 		os.WriteFile(file, data, 0o644), os.Chmod(file, 0o644))
 }
 
-// afterStart takes over a qemu process, also one that an earlier agent has started. Call the returned function
-// when the process has ended.
-func (v *VM) afterStart(ctx context.Context, qemu *qemuproc.Process) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	p := v.newProcess(ctx, qemu)
-	p.disks.changed = make(chan struct{}, 1)
+// takeOver looks after a qemu process until its context ends, also after one that an earlier agent has started.
+func (v *VM) takeOver(p *process) {
 	var running sync.WaitGroup
-	stop = func() { v.process.Store(nil); cancel(); running.Wait() }
-	if qemu.Uses(guestapi.Disk) {
-		p.link = &link{changed: make(chan struct{})}
+	defer running.Wait()
+	v.process.Store(p)
+	defer v.process.Store(nil)
+	v.starts.announce()
+	if p.link != nil {
 		running.Go(func() { v.connectProgram(p) })
 		running.Go(func() { v.watchPorts(p) })
 	}
-	v.process.Store(p)
-	running.Go(func() { v.guestAgent().awaitThaw(ctx) }) // after an agent that was killed
+	running.Go(func() { v.guestAgent().awaitThaw(p.Context()) }) // after an agent that was killed
+	running.Go(func() { v.superviseCommand(p) })
 	running.Go(func() {
 		// The pause also hides the errors of a qemu that is about to exit.
-		for err := v.runGuest(p); err != nil && timeutil.Sleep(ctx, retryPause); err = v.runGuest(p) {
-			v.log.Warn("starting guest failed, retrying", "error", v.reportStart(err))
+		for err := v.runGuest(p); err != nil && timeutil.Sleep(p.Context(), retryPause); err = v.runGuest(p) {
+			if !errors.Is(err, machine.ErrSuspended) {
+				v.log.Warn("starting guest failed, retrying", "error", v.reportStart(err))
+			}
 		}
 		running.Go(func() { v.tendDisks(p) })
-		v.keepRunning(p)
+		p.KeepRunning()
 	})
-	if !v.command.exists.Load() { // otherwise, superviseCommand does it
-		id := v.socketID()
-		running.Go(func() { v.forwardStop(ctx, id, Exit{}) })
-	}
-	return stop
+	<-p.Context().Done()
 }
 
 // runGuest lets the guest of a VM with a root volume run. It asks qemu how far an earlier agent has come.
@@ -157,84 +142,52 @@ func (v *VM) runGuest(p *process) error {
 	if err != nil || m.Root == nil {
 		return err
 	}
-	return v.control(p, func(q monitor.Monitor, status monitor.Status) error {
-		switch {
-		case m.Root.Suspend != nil && (status == monitor.Paused || stalled(status) && v.files().Has(diskfile.SavedFile)):
-			return v.suspend(p, q, status, m.Root)
-		case status == monitor.Running || stalled(status):
-			// An earlier agent may have ended right after the resume, or before a save.
-			err := v.limitFor(p.Process, guestRuns)
-			v.forgetMemory(p, q)
-			return err
-		case status != monitor.NotStarted:
-			return nil
+	var phase machine.Phase
+	// A suspend waits for this operation, which cannot be cancelled without losing the memory.
+	err = p.Do(p.Context(), machine.Routine, func(context.Context) (err error) {
+		switch phase, err = p.AwaitPhase(); {
+		case err != nil:
+		case phase == machine.Waiting:
+			err = v.startGuest(p, m.Root)
+		case phase.Alive(): // an earlier agent may have ended right after the resume, or before a save
+			err = p.Limits.Enter(p.Process, phase)
+			v.forgetMemory(p)
 		}
-		if err := errors.Join(v.files().CheckOpened(p.Process), checkReferences(p.ctx, q, m.Root)); err != nil {
-			return errors.Join(v.reportStart(err), syscall.Kill(p.PID, syscall.SIGKILL))
-		}
-		resumed, err := v.resume(p, q, m.Root)
-		if err != nil {
-			return err
-		}
-		v.checkRoot(p.ctx, q, m.Root)
-		if err := v.continueGuest(p, q); err != nil {
-			return err
-		}
-		if resumed {
-			v.Changed()
-			v.event(false, reasonResumed, "Resumed the VM from the memory in claim %s", m.Root.Claim)
-		}
-		v.forgetMemory(p, q)
-		return nil
-	})
-}
-
-var errNoControl = errors.New("the VM has the first definition of the machine, without a control socket: recreate the pod")
-
-// control calls f with a connection to qemu and the state of the guest. f has the time to save or load a memory.
-func (v *VM) control(p *process, f func(q monitor.Monitor, status monitor.Status) error) error {
-	return v.controlUntil(p.ctx, p, p.Monitor.Patient(), f)
-}
-
-// poll is [VM.control] for a check that is repeated. It gives way to a suspend: with a small CPU limit, each answer of
-// qemu can take a second of the grace period.
-func (v *VM) poll(p *process, f func(q monitor.Monitor, status monitor.Status) error) error {
-	if p.saving.Load() {
-		return nil
-	}
-	ctx, cancel := context.WithCancel(p.ctx)
-	defer cancel()
-	go func() {
-		defer cancel()
-		for timeutil.Sleep(ctx, 50*time.Millisecond) && !p.saving.Load() {
-		}
-	}()
-	if err := v.request(ctx, p, f); ctx.Err() == nil {
 		return err
+	})
+	if phase == machine.Saving && suspends(m) {
+		return v.beginSuspend(p, m.Root)()
 	}
-	return nil
+	return err
 }
 
-func (v *VM) controlUntil(
-	ctx context.Context, p *process, q monitor.Monitor, f func(q monitor.Monitor, status monitor.Status) error,
-) error {
-	if !p.Control {
-		return errNoControl
+// startGuest resumes or boots a guest that waits.
+func (v *VM) startGuest(p *process, root *vmspec.Root) error {
+	q := p.Monitor.Patient()
+	if err := errors.Join(p.Dir.CheckOpened(p.Process), checkReferences(p.Context(), q, root)); err != nil {
+		return errors.Join(v.reportStart(err), p.Kill())
 	}
-	p.control.Lock()
-	defer p.control.Unlock()
-	status, err := q.Status(ctx)
+	resumed, err := v.resume(p, root)
 	if err != nil {
 		return err
 	}
-	return f(q, status)
+	v.checkRoot(p.Context(), q, root)
+	if err := p.Continue(); err != nil {
+		return err
+	}
+	if resumed {
+		v.Changed()
+		v.events.Note(reasonResumed, "Resumed the VM from the memory in claim %s", root.Claim)
+	}
+	v.forgetMemory(p)
+	return nil
 }
 
 // checkRoot grows the root disk to the size of its claim, and reports an image that the disk was not made from. The VM
 // starts in any case.
 func (v *VM) checkRoot(ctx context.Context, q monitor.Monitor, root *vmspec.Root) {
 	if image, err := safefile.ReadSmall(v.path(diskfile.ImageFile)); err == nil && root.SizeMB > 0 && string(image) != root.Image {
-		v.event(true, reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
+		v.events.Warn(reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
 			"To start from image %q, use a new claim", root.Claim, image, root.Image)
 	}
 	size, err := diskfile.Qcow2Size(v.path(vmspec.RootDisk))
@@ -242,6 +195,6 @@ func (v *VM) checkRoot(ctx context.Context, q monitor.Monitor, root *vmspec.Root
 		err = q.Resize(ctx, vmspec.RootDrive, int64(want))
 	}
 	if err != nil {
-		v.event(true, reasonFailedResize, "Cannot grow the root disk to %d MiB: %v", root.SizeMB, err)
+		v.events.Warn(reasonFailedResize, "Cannot grow the root disk to %d MiB: %v", root.SizeMB, err)
 	}
 }

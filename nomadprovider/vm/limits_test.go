@@ -12,14 +12,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/cgroupof"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // fewProcesses is less than qemu needs, so the VM gets more.
@@ -39,9 +41,9 @@ func newLimitedVM(t *testing.T) *testVM {
 	need.Root(t)
 	v := newTestVM(t, t.TempDir())
 	c := &podcgroup.VM{Allocation: rand.Text(), Parent: "nktest" + rand.Text(), Dir: t.TempDir()}
-	v.record.Cgroup = c
+	v.record.Cgroup, v.limits.Cgroup = c, c
 	t.Cleanup(func() { // it runs after the end of qemu
-		v.removeCgroup(context.Background())
+		v.limits.Remove(context.Background())
 		for _, pattern := range []string{"*/" + c.Parent + "/*.c", "*/" + c.Parent, c.Parent + "/*.c", c.Parent} {
 			dirs, _ := filepath.Glob("/sys/fs/cgroup/" + pattern) // the pattern is valid
 			for _, dir := range dirs {
@@ -95,9 +97,8 @@ func TestLimitsArriveLate(t *testing.T) {
 // A qemu that an earlier release has started stays as it is. The next one has the limits.
 func TestLimitsAtNextStart(t *testing.T) {
 	v := newLimitedVM(t)
-	earlier := &testVM{t: t, VM: &VM{dir: v.dir, record: v.record, log: v.log, archive: v.archive, locks: v.locks}}
-	earlier.console = v.console
-	earlier.record.Cgroup = nil
+	earlier := v.otherAgent()
+	earlier.limits.Cgroup = nil
 	qemu := launch(t, v.dir, rootArgs).Process
 	before := cgroupof.Process(t, qemu.Pid)
 	succeed(t, earlier.Prepare(t.Context(), suspendsIn(v.claim)))
@@ -164,7 +165,7 @@ func TestLimitsInCgroupOfNomad(t *testing.T) {
 	succeed(t, qemu.Kill())
 	v.awaitEnd()
 	waitUntil(t, "both have ended", func() bool { return processes(task["cpu"]) == 0 })
-	v.removeCgroup(t.Context())
+	v.limits.Remove(t.Context())
 	if left := task.Left(); len(left) != len(task) {
 		t.Errorf("only %v is left of Nomad's cgroup", left)
 	}
@@ -209,6 +210,12 @@ func TestOOMKill(t *testing.T) {
 func TestLimitsAroundSave(t *testing.T) {
 	v := newLimitedVM(t)
 	pid := launch(t, v.dir, rootArgs+memoryArgs).Process.Pid
+	v.VM.events = func(e agentapi.Event) {
+		if e.Reason == reasonFailedSuspend { // the guest still stands
+			v.wantLimits(pid, cgroupof.Limits{MilliCPU: -1, MemoryMB: 1496 + 16, Processes: 129})
+			v.record.Event(e)
+		}
+	}
 	succeed(t, v.Prepare(t.Context(), suspendsIn(v.claim)), v.SetLimits(fewProcesses), v.beforeStart(v.qemu()))
 	v.wantLimits(pid, cgroupof.Limits{MilliCPU: -1, MemoryMB: 1496, Processes: 129})
 	v.manage()
@@ -216,24 +223,13 @@ func TestLimitsAroundSave(t *testing.T) {
 	v.wantLimits(pid, allLimits)
 
 	p := v.process.Load()
-	succeed(t, v.limitFor(p.Process, guestIsSaved), v.runGuest(p))
+	succeed(t, v.limits.Enter(p.Process, machine.Saving), v.runGuest(p))
 	v.wantLimits(pid, allLimits)
 
-	succeed(t, v.control(p, func(q monitor.Monitor, _ monitor.Status) error {
-		m, err := v.machine()
-		succeed(t, err, v.save(p, q, m.Root))
-		v.wantLimits(pid, cgroupof.Limits{MilliCPU: -1, MemoryMB: 1496 + 16, Processes: 129})
-		return v.giveUpSave(p, q, os.ErrInvalid)
-	}))
+	succeed(t, os.Remove(v.path(vmspec.MemoryDisk)), v.Stop(t.Context(), true))
+	v.wantEvent(reasonFailedSuspend)
+	v.awaitGuest()
 	v.wantLimits(pid, allLimits)
-}
-
-// A machine of unknown size does not start with a wrong limit.
-func TestLimitsNeedSize(t *testing.T) {
-	v := newTestVM(t, t.TempDir())
-	if l, err := v.limitsOf(qemuproc.Parse(strings.Fields("qemu -m 1G"))); err == nil {
-		t.Errorf("got %+v, want an error", l)
-	}
 }
 
 // A qemu that gets no CPU time still has statistics, also when the queue of its socket is full.

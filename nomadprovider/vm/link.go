@@ -8,6 +8,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 )
@@ -92,19 +93,19 @@ func (l *link) await(ctx context.Context) (_ *guestconn.Conn, changed <-chan str
 // is at most one in a second, one event and one warning.
 func (v *VM) connectProgram(p *process) {
 	var announce, warn sync.Once
-	for begun := (time.Time{}); timeutil.Sleep(p.ctx, time.Until(begun.Add(retryPause))); {
+	for begun := (time.Time{}); timeutil.Sleep(p.Context(), time.Until(begun.Add(retryPause))); {
 		begun = time.Now()
-		port, err := monitor.Dial(p.ctx, v.path(guestapi.Socket))
+		port, err := monitor.Dial(p.Context(), v.path(guestapi.Socket))
 		if err != nil {
 			continue // qemu starts or ends
 		}
-		session, err := guestconn.Open(p.ctx, port, greetingTimeout)
+		session, err := guestconn.Open(p.Context(), port, greetingTimeout)
 		if err != nil {
 			continue // the guest boots, or does not run the program
 		}
 		p.link.setSession(session)
 		announce.Do(func() {
-			v.event(false, reasonGuestProgram, "Using the guest program, with version %d of its protocol", session.Version)
+			v.events.Note(reasonGuestProgram, "Using the guest program, with version %d of its protocol", session.Version)
 		})
 		v.Changed() // an update of the files may be waiting
 		<-session.Done()
@@ -117,14 +118,14 @@ func (v *VM) connectProgram(p *process) {
 
 // watchPorts finds out whether the guest runs the program, whenever there is no session.
 func (v *VM) watchPorts(p *process) {
-	for p.ctx.Err() == nil {
+	for p.Context().Err() == nil {
 		if session, _, _ := p.link.state(); session == nil {
 			// After an error, the next round tries again.
-			_ = v.poll(p, func(q monitor.Monitor, status monitor.Status) error {
-				if status == monitor.NotStarted { // a memory may be about to be loaded
-					return nil
+			_ = p.Do(p.Context(), machine.Check, func(ctx context.Context) error {
+				if phase, err := p.Phase(ctx); err != nil || phase == machine.Waiting { // a memory may be about to be loaded
+					return err
 				}
-				program, guestAgent, err := openPorts(p.ctx, p, q)
+				program, guestAgent, err := openPorts(ctx, p)
 				if guestAgent && !program {
 					v.announceGuestAgent(p)
 				}
@@ -141,7 +142,7 @@ func (v *VM) watchPorts(p *process) {
 		select {
 		case <-changed:
 		case <-again:
-		case <-p.ctx.Done():
+		case <-p.Context().Done():
 		}
 	}
 }

@@ -109,3 +109,5 @@ func (v *VM) Needs(file string) bool {
 	made := func(d qemuproc.Drive) bool { return d.ID == vmspec.RootDrive && v.files().Has(d.File) }
 	return qemu == nil || v.files().Has(file) || !slices.ContainsFunc(qemu.Drives, made)
 }
+
+func suspends(m vmspec.Machine) bool { return m.Root != nil && m.Root.Suspend != nil }

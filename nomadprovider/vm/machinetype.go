@@ -1,50 +1,38 @@
 package vm
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // otherMachineType returns the machine type with which a qemu could load the saved memory, if it has another one. It
 // returns "" if a new job would not help. [VM.resume] then decides, and reports why. The guest must not have run.
-func (v *VM) otherMachineType(ctx context.Context, qemu *qemuproc.Process) (name string) {
+func (v *VM) otherMachineType(p *process) string {
 	m, err := v.machine()
-	if err != nil || m.Root == nil || m.Root.Suspend == nil || !m.Root.Suspend.ReplacesJob {
+	if err != nil || !p.Control || !suspends(m) || !m.Root.Suspend.ReplacesJob {
 		return ""
 	}
 	saved, err := safefile.ReadSmall(v.path(diskfile.SavedFile))
 	if err != nil {
 		return ""
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	p := v.newProcess(ctx, qemu)
-	for {
-		err := v.control(p, func(q monitor.Monitor, _ monitor.Status) error {
-			name = v.machineTypeFor(p, q, m.Root.Suspend, saved)
-			return nil
-		})
-		if err == nil || !qemu.Control {
-			return name
-		}
-		// With a small CPU limit, qemu needs long to create its socket.
-		if now, err := v.findQemu(); err != nil || now.PID != qemu.PID || !timeutil.Sleep(ctx, retryPause) {
+	// With a small CPU limit, qemu needs long to create its socket.
+	for _, err := p.AwaitPhase(); err != nil; _, err = p.AwaitPhase() {
+		if !timeutil.Sleep(p.Context(), retryPause) {
 			return ""
 		}
 	}
+	return v.machineTypeFor(p, m.Root.Suspend, saved)
 }
 
-func (v *VM) machineTypeFor(p *process, q monitor.Monitor, s *vmspec.Suspend, saved []byte) string {
-	then, now, err := v.fingerprints(p, q, s, saved)
+func (v *VM) machineTypeFor(p *process, s *vmspec.Suspend, saved []byte) string {
+	then, now, err := v.fingerprints(p, s, saved)
 	if err != nil || slices.Contains(p.Args, now.Machine) || slices.Contains(p.Args, "type="+now.Machine) {
 		return "" // the job has chosen the version
 	}
@@ -58,7 +46,7 @@ func (v *VM) machineTypeFor(p *process, q monitor.Monitor, s *vmspec.Suspend, sa
 		return ""
 	}
 	now.Machine, now.CPU = then.Machine, then.CPU // the CPU depends on the type
-	if known, err := q.HasMachineType(p.ctx, then.Machine); err != nil || !known || then.compare(now) != nil {
+	if known, err := p.Monitor.Patient().HasMachineType(p.Context(), then.Machine); err != nil || !known || then.compare(now) != nil {
 		return ""
 	}
 	return then.Machine

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
@@ -138,7 +139,7 @@ func TestEndCompletesLog(t *testing.T) {
 // A VM cannot boot with a damaged copy of any of these files.
 func TestFilesOutlastPowerCut(t *testing.T) {
 	dir, cut := powercut.Disk(t)
-	v := &VM{dir: dir}
+	v := newVM(dir, dir, Record{}, hclog.NewNullLogger())
 	disk := &qemuproc.Process{Drives: []qemuproc.Drive{{File: "local/disk"}}}
 	succeed(t, os.MkdirAll(v.path("local/.k8s"), 0o755), diskfile.MakeOverlay(agentapi.Entry{Disk: v.path("local/disk"), SizeMB: 8}),
 		v.files().CheckOverlays(disk), v.SetLimits(vmlimits.Limits{Processes: 2}),
@@ -146,7 +147,7 @@ func TestFilesOutlastPowerCut(t *testing.T) {
 	cut()
 	var limits vmlimits.Limits
 	machine, err := v.machine()
-	succeed(t, err, safefile.ReadJSON(v.path(limitsFile), &limits))
+	succeed(t, err, safefile.ReadJSON(v.path("local/.k8s/limits"), &limits))
 	if !v.files().Has(diskfile.BackingFile) || limits.Processes != 2 || !machine.Screen {
 		t.Errorf("got %+v and %+v", limits, machine)
 	}

@@ -20,7 +20,7 @@ func (v *VM) makeProgramDisk() error {
 	disk := v.path(guestapi.Disk)
 	content, err := v.programArchive()
 	if err != nil {
-		v.event(true, reasonFailedGuestProgram, "The guest boots without the guest program, and needs qemu-guest-agent: "+
+		v.events.Warn(reasonFailedGuestProgram, "The guest boots without the guest program, and needs qemu-guest-agent: "+
 			"%v. Run client-setup on the Nomad client", err)
 	}
 	if diskBegins(disk, content) {

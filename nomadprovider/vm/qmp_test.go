@@ -42,7 +42,7 @@ func TestResponseForKilledAgent(t *testing.T) {
 	dump, err := os.Open(pipe)
 	before := sockets()
 	succeed(t, err, killed.Close())
-	defer v.afterStart(t.Context(), v.qemu())()
+	v.takeOverNow()
 	waitUntil(t, "qemu accepts the next agent", func() bool {
 		return slices.ContainsFunc(sockets(), func(s string) bool { return !slices.Contains(before, s) })
 	})

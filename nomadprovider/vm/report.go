@@ -52,7 +52,7 @@ func (v *VM) endRun(run *podruns.Run) error {
 	}
 	report, code, err := readReport(v.path(vmspec.Exit))
 	run.End(report, time.Now())
-	run.Last().OOMKilled = v.oomKilled()
+	run.Last().OOMKilled = v.limits.OOMKilled()
 	if code != nil {
 		run.Last().Code = new(min(*code, crashedCode))
 	}

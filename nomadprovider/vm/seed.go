@@ -153,7 +153,7 @@ func (v *VM) reportUserData() {
 	}
 	data, err := iso.ReadFile("user-data")
 	if line, other := userDataHeader(data); err == nil && line != "" && !other && !strings.HasPrefix(line, cloudConfig) {
-		v.event(false, reasonOtherUserData, "The user-data has no format of cloud-init, and the guest gets it unchanged. "+
+		v.events.Note(reasonOtherUserData, "The user-data has no format of cloud-init, and the guest gets it unchanged. "+
 			"If it is for cloud-init, begin it with the line %s", cloudConfig)
 	}
 }

@@ -50,7 +50,6 @@ func (v *testVM) awaitExit() {
 func TestButtonIsRepeated(t *testing.T) {
 	t.Parallel()
 	v := newTestVM(t, t.TempDir())
-	v.command.stopChanged = make(chan struct{}, 1)
 	qemu := launch(t, v.dir, bootDisk(t, v.path("disk"), enablesButton, isUp, awaitsButton, forgetsButton, awaitsButton,
 		powersOff))
 	v.manage()
@@ -112,8 +111,8 @@ func TestFullDisk(t *testing.T) {
 		return v
 	}
 	v := start()
-	v.wantEvent(reasonDiskFull + ": The VM is paused until the storage of its disk data has room")
-	time.Sleep(stallPoll * 3 / 2) // the next attempt must not give an event
+	v.wantEvent("DiskFull: The VM is paused until the storage of its disk data has room")
+	time.Sleep(3 * time.Second) // the next attempt must not give an event
 	succeed(t, v.Stop(t.Context(), true))
 	v.wantEvent(reasonFailedFlush)
 	v.wantEvent(reasonSuspended)
@@ -121,9 +120,9 @@ func TestFullDisk(t *testing.T) {
 
 	v = start()
 	v.wantEvent(reasonResumed)
-	v.wantEvent(reasonDiskFull)
+	v.wantEvent("DiskFull")
 	succeed(t, os.Remove(storage+"/filler"))
-	v.wantEvent(reasonDiskHasRoom)
+	v.wantEvent("DiskHasRoom")
 	v.awaitConsole()
 	if disk, err := os.ReadFile(storage + "/disk"); err != nil || !bytes.Equal(disk[16*512:][:512], disk[:512]) {
 		t.Errorf("the disk lacks the write (error: %v)", err)

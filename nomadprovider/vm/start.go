@@ -54,6 +54,7 @@ func (v *VM) manageStarts(ctx context.Context) error {
 	}
 	defer watcher.Close()
 	for last := ""; ; {
+		v.starts.announce()
 		if id := v.socketID(); id != "" && id != last {
 			if err := v.run(ctx, id); err != nil && ctx.Err() == nil {
 				v.log.Warn("starting VM failed, retrying", "error", err)
@@ -61,6 +62,7 @@ func (v *VM) manageStarts(ctx context.Context) error {
 				continue
 			}
 			last = id
+			continue
 		}
 		select {
 		case <-ctx.Done():
@@ -115,14 +117,14 @@ func (v *VM) run(ctx context.Context, id string) error {
 			v.endLog()
 			v.stopTPM()
 			if _, err := v.findQemu(); errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id {
-				v.removeCgroup(ctx)
+				v.limits.Remove(ctx)
 			}
 		}
 	}()
 	qemu, err := v.findQemu()
 	switch {
 	case errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id:
-		if started && v.oomKilled() { // while the agent was down; Nomad may not know the reason
+		if started && v.limits.OOMKilled() { // while the agent was down; Nomad may not know the reason
 			return errors.Join(v.endRun(&run), v.record.Dir.Write(v.record.Name, run))
 		}
 		return nil // qemu has ended
@@ -146,15 +148,18 @@ func (v *VM) run(ctx context.Context, id string) error {
 		return nil // qemu has ended
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	running, ended := context.WithCancel(ctx)
+	defer ended()
+	go func() { defer ended(); awaitExit(running, conn) }()
+	p := v.newProcess(running, qemu)
 	if run.Started.IsZero() { // only a pod that has not run can get another job
-		if run.MachineType = v.otherMachineType(ctx, qemu); ctx.Err() != nil {
+		if run.MachineType = v.otherMachineType(p); ctx.Err() != nil {
 			return ctx.Err()
 		} else if run.MachineType != "" {
 			if err := v.record.Dir.Write(v.record.Name, run); err != nil {
 				return err
 			}
-			awaitExit(ctx, conn)
+			<-running.Done()
 			return ctx.Err()
 		}
 	}
@@ -168,9 +173,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 			return err
 		}
 	}
-	stop := v.afterStart(ctx, qemu)
-	awaitExit(ctx, conn)
-	stop()
+	v.takeOver(p)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

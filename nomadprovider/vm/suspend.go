@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
-	"syscall"
-	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
@@ -31,7 +29,7 @@ const (
 // the power button.
 func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 	m, err := v.machine()
-	if err != nil || !podEnds || m.Root == nil || m.Root.Suspend == nil {
+	if err != nil || !podEnds || !suspends(m) {
 		return errors.Join(err, v.shutDown(ctx))
 	}
 	p := v.process.Load()
@@ -41,85 +39,82 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 	} else if p = v.process.Load(); p == nil {
 		return v.shutDown(ctx)
 	}
-	if p.saving.Swap(true) {
-		return nil
-	}
+	wait := v.beginSuspend(p, m.Root)
 	go func() {
-		v.endDiskWork(p)
-		err := v.control(p, func(q monitor.Monitor, status monitor.Status) error { return v.suspend(p, q, status, m.Root) })
-		if err != nil && p.ctx.Err() == nil {
+		if err := wait(); err != nil && p.Context().Err() == nil {
 			v.log.Warn("suspending VM failed", "error", err)
 		}
 	}()
 	return nil
 }
 
-// awaitsTakeover reports whether qemu runs by its record, although this agent does not control it yet.
-func (v *VM) awaitsTakeover() bool {
-	run, err := v.record.Dir.Read(v.record.Name)
-	return err == nil && run.Running() && run.ID == v.socketID() && v.process.Load() == nil
-}
-
-// stopAfterTakeover suspends a VM whose grace period an earlier agent has begun.
-func (v *VM) stopAfterTakeover(ctx context.Context) {
-	for v.awaitsTakeover() {
-		if !timeutil.Sleep(ctx, 50*time.Millisecond) {
-			return
+// beginSuspend saves the memory and ends qemu, unless that has begun. If the save fails, wait shuts the guest down.
+func (v *VM) beginSuspend(p *process, root *vmspec.Root) (wait func() error) {
+	result := p.Begin(p.Context(), machine.Suspend, func(ctx context.Context) error {
+		if err := v.dropCopies(ctx, p); err != nil && ctx.Err() == nil { // they would delay the save
+			v.log.Warn("ending copies of VM before its save failed", "error", err)
 		}
-	}
-	if err := v.Stop(ctx, true); err != nil && ctx.Err() == nil {
-		v.log.Warn("stopping VM failed", "error", err)
-	}
-}
-
-// suspend saves the memory and ends qemu. If the save fails, it shuts the guest down.
-func (v *VM) suspend(p *process, q monitor.Monitor, status monitor.Status, root *vmspec.Root) error {
-	p.saving.Store(true)
-	var unflushed error
-	if status == monitor.IOError {
-		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
-	}
-	if status == monitor.Running {
-		unflushed = v.flushGuest(p, q)
-		var err error
-		if status, err = q.Status(p.ctx); err != nil {
+		return v.suspend(p, root)
+	})
+	return func() error {
+		switch err := <-result; {
+		case errors.Is(err, errNotSaved):
+			return v.shutDown(p.Context())
+		case errors.Is(err, machine.ErrSuspended):
+			return nil
+		default:
 			return err
 		}
+	}
+}
+
+// errNotSaved means that the guest runs again after a failed save, and must be shut down. The pod has an event.
+var errNotSaved = errors.New("the memory is not saved")
+
+// suspend saves the memory and ends qemu, unless the guest ends by itself. It needs the rank [machine.Suspend].
+func (v *VM) suspend(p *process, root *vmspec.Root) error {
+	var unflushed error
+	phase, err := p.AwaitPhase()
+	switch phase {
+	case machine.DiskFull:
+		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
+	case machine.Running:
+		unflushed = v.flushGuest(p)
+		phase, err = p.AwaitPhase()
+	}
+	if err != nil {
+		return err
 	}
 	exit, err := safefile.Stat(v.path(vmspec.Exit))
 	hasCommand := err == nil
 	switch {
-	case status == monitor.NotStarted: // the guest has not run, so a saved memory stays valid
-	case hasCommand && exit.Size() > 0, status == monitor.ShutDown, status == monitor.Panicked: // the guest ends by itself
-		p.saving.Store(false)
+	case phase == machine.Waiting: // the guest has not run, so a saved memory stays valid
+	case hasCommand && exit.Size() > 0, phase == machine.Ended: // the guest ends by itself
 		return nil
 	default:
 		if unflushed != nil {
-			v.event(true, reasonFailedFlush, "Cannot sync the guest's file systems. Its latest writes are lost if the VM "+
+			v.events.Warn(reasonFailedFlush, "Cannot sync the guest's file systems. Its latest writes are lost if the VM "+
 				"cannot resume: %.200s", unflushed)
 		}
-		if err := v.save(p, q, root); err != nil {
-			return v.giveUpSave(p, q, err)
+		if err := v.save(p, root); err != nil {
+			return v.giveUpSave(p, err)
 		}
-		v.event(false, reasonSuspended, "Saved the VM's memory in claim %s", root.Claim)
+		v.events.Note(reasonSuspended, "Saved the VM's memory in claim %s", root.Claim)
 	}
+	code := 0
 	if hasCommand {
-		err = q.Exit(p.ctx, suspendedCode)
-	} else {
-		err = q.Exit(p.ctx, 0)
+		code = suspendedCode
 	}
-	if monitor.Disconnected(err) {
-		return nil
+	if err := p.Monitor.Patient().Exit(p.Context(), code); err != nil && !monitor.Disconnected(err) {
+		return err
 	}
-	return err
+	<-p.Context().Done() // no other operation may follow
+	return nil
 }
 
 // save stops the guest and saves its memory. It repeats an interrupted save.
-func (v *VM) save(p *process, q monitor.Monitor, root *vmspec.Root) error {
-	if err := v.limitFor(p.Process, guestIsSaved); err != nil {
-		v.log.Warn("lifting limits of VM for its save failed", "error", err) // it may succeed within them
-	}
-	if err := q.Stop(p.ctx); err != nil { // also flushes the disks
+func (v *VM) save(p *process, root *vmspec.Root) error {
+	if err := p.StopForSave(); err != nil { // also flushes the disks
 		return err
 	}
 	if v.files().Has(diskfile.SavedFile) {
@@ -129,13 +124,13 @@ func (v *VM) save(p *process, q monitor.Monitor, root *vmspec.Root) error {
 		return err
 	}
 	// The second stop flushes the snapshot. qemu then writes nothing more, so the fingerprint stays valid.
-	if err := errors.Join(snapshot(p, monitor.Delete), snapshot(p, monitor.Save), q.Stop(p.ctx)); err != nil {
+	if err := errors.Join(snapshot(p, monitor.Delete), snapshot(p, monitor.Save), p.Monitor.Patient().Stop(p.Context())); err != nil {
 		return err
 	}
 	if err := v.settleDisks(p); err != nil {
 		return err
 	}
-	f, err := v.fingerprint(p, q, root.Suspend)
+	f, err := v.fingerprint(p, root.Suspend)
 	if err != nil {
 		return err
 	}
@@ -146,12 +141,11 @@ func (v *VM) save(p *process, q monitor.Monitor, root *vmspec.Root) error {
 }
 
 // giveUpSave lets the guest shut down after a failed save.
-func (v *VM) giveUpSave(p *process, q monitor.Monitor, cause error) error {
-	if monitor.Disconnected(cause) || p.ctx.Err() != nil {
+func (v *VM) giveUpSave(p *process, cause error) error {
+	if monitor.Disconnected(cause) || p.Context().Err() != nil {
 		return nil // the next start finds diskfile.UnfinishedFile
 	}
-	p.saving.Store(false)
-	v.event(true, reasonFailedSuspend, "Cannot save the VM's memory, so the VM shuts down. The Nomad client needs as "+
+	v.events.Warn(reasonFailedSuspend, "Cannot save the VM's memory, so the VM shuts down. The Nomad client needs as "+
 		"much free disk space as the VM has memory: %v", cause)
 	if err := errors.Join(safefile.Remove(v.path(diskfile.SavedFile)), safefile.Remove(v.path(diskfile.UnfinishedFile))); err != nil {
 		return err
@@ -160,21 +154,24 @@ func (v *VM) giveUpSave(p *process, q monitor.Monitor, cause error) error {
 	if err := safefile.Truncate(v.path(vmspec.MemoryDisk), 0); err != nil {
 		v.log.Warn("deleting saved memory of VM failed", "error", err)
 	}
-	return errors.Join(v.continueGuest(p, q), v.shutDown(p.ctx))
+	if err := p.Continue(); err != nil {
+		v.log.Warn("continuing VM after its failed save failed", "error", err)
+	}
+	return errNotSaved
 }
 
 // killSaving kills qemu during a save, when its monitors do not respond.
 func (v *VM) killSaving(p *process) error {
 	if !v.files().Has(diskfile.SavedFile) {
-		v.event(true, reasonFailedSuspend, "The grace period has ended before the VM's memory was saved, so the next pod "+
+		v.events.Warn(reasonFailedSuspend, "The grace period has ended before the VM's memory was saved, so the next pod "+
 			"boots from the disk: raise terminationGracePeriodSeconds")
 	}
-	return syscall.Kill(p.PID, syscall.SIGKILL)
+	return p.Kill()
 }
 
 // resume loads the saved memory, if there is one and it fits. Otherwise, the guest is ready to boot. In both cases, the
 // memory is no longer valid afterwards.
-func (v *VM) resume(p *process, q monitor.Monitor, root *vmspec.Root) (resumed bool, err error) {
+func (v *VM) resume(p *process, root *vmspec.Root) (resumed bool, err error) {
 	if v.files().Has(diskfile.SavedFile) {
 		saved, unfit := safefile.ReadSmall(v.path(diskfile.SavedFile))
 		if err := errors.Join(safefile.Remove(v.path(diskfile.UnfinishedFile)),
@@ -182,28 +179,28 @@ func (v *VM) resume(p *process, q monitor.Monitor, root *vmspec.Root) (resumed b
 			return false, err
 		}
 		if unfit == nil {
-			unfit = v.load(p, q, root, saved)
+			unfit = v.load(p, root, saved)
 		}
 		if unfit == nil || monitor.Disconnected(unfit) {
 			return unfit == nil, unfit
 		}
-		v.event(true, reasonFailedResume, "The VM boots from its disk, because its saved memory does not fit: %v", unfit)
+		v.events.Warn(reasonFailedResume, "The VM boots from its disk, because its saved memory does not fit: %v", unfit)
 	} else if v.files().Has(diskfile.UnfinishedFile) {
-		v.event(true, reasonFailedResume, "The VM boots from its disk, because its last save or resume was interrupted. "+
+		v.events.Warn(reasonFailedResume, "The VM boots from its disk, because its last save or resume was interrupted. "+
 			"If the save took too long, raise terminationGracePeriodSeconds")
 	} else {
 		return false, nil
 	}
 	// qemu may have a part of the memory.
-	return false, errors.Join(os.RemoveAll(resumedMark(v.archive)), q.Reset(p.ctx))
+	return false, errors.Join(os.RemoveAll(resumedMark(v.archive)), p.Monitor.Patient().Reset(p.Context()))
 }
 
 // load loads the memory, and leaves marks with which [syncGuest] brings the guest up to date.
-func (v *VM) load(p *process, q monitor.Monitor, root *vmspec.Root, saved []byte) error {
+func (v *VM) load(p *process, root *vmspec.Root, saved []byte) error {
 	if root.Suspend == nil {
 		return errors.New("the pod no longer asks for suspend")
 	}
-	then, now, err := v.fingerprints(p, q, root.Suspend, saved)
+	then, now, err := v.fingerprints(p, root.Suspend, saved)
 	if err != nil {
 		return err
 	}
@@ -218,10 +215,10 @@ func (v *VM) load(p *process, q monitor.Monitor, root *vmspec.Root, saved []byte
 }
 
 // forgetMemory deletes the snapshot while the guest runs, because it takes space and contains Secrets.
-func (v *VM) forgetMemory(p *process, q monitor.Monitor) {
+func (v *VM) forgetMemory(p *process) {
 	err := safefile.Remove(v.path(diskfile.UnfinishedFile))
 	if p.Uses(vmspec.MemoryDisk) {
-		err = errors.Join(err, snapshot(p, monitor.Delete), v.emptyMemoryDisk(p, q))
+		err = errors.Join(err, snapshot(p, monitor.Delete), v.emptyMemoryDisk(p))
 	}
 	if err != nil && !monitor.Disconnected(err) {
 		v.log.Warn("deleting saved memory of VM failed", "error", err)
@@ -230,7 +227,7 @@ func (v *VM) forgetMemory(p *process, q monitor.Monitor) {
 
 // emptyMemoryDisk frees the space of a memory that was loaded. qcow2 keeps it after the end of the disk, even without
 // the snapshot. So the disk grows over it, and shrinks again.
-func (v *VM) emptyMemoryDisk(p *process, q monitor.Monitor) error {
+func (v *VM) emptyMemoryDisk(p *process) error {
 	const gap = diskfile.ClusterSize / 8 * diskfile.ClusterSize // the memory begins with the next L2 table
 	disk := v.path(vmspec.MemoryDisk)
 	info, statErr := safefile.Stat(disk)
@@ -239,11 +236,11 @@ func (v *VM) emptyMemoryDisk(p *process, q monitor.Monitor) error {
 		return err
 	}
 	resize := func(size uint64) error {
-		return q.ResizeNode(p.ctx, vmspec.MemoryNode, int64(size))
+		return p.Monitor.Patient().ResizeNode(p.Context(), vmspec.MemoryNode, int64(size))
 	}
 	return errors.Join(resize((size+gap+uint64(info.Size()))/mebibyte*mebibyte), resize(mebibyte))
 }
 
 func snapshot(p *process, action monitor.SnapshotAction) error {
-	return p.Monitor.Patient().Snapshot(p.ctx, action, vmspec.MemoryNode, snapshotTag)
+	return p.Monitor.Patient().Snapshot(p.Context(), action, vmspec.MemoryNode, snapshotTag)
 }

@@ -25,8 +25,7 @@ func (n signalledVM) Signal(ctx context.Context, _, _ string) error { return n.v
 func TestSuspendAfterAgentRestart(t *testing.T) {
 	v := newTestVM(t, t.TempDir())
 	v.record.Lifecycle = json.RawMessage(`{"name":"vm"}`)
-	earlier := &testVM{t: t, VM: &VM{dir: v.dir, record: v.record, log: v.log, archive: v.archive, locks: v.locks}}
-	earlier.console = v.console
+	earlier := v.otherAgent()
 	launch(t, v.dir, rootArgs+memoryArgs)
 	succeed(t, earlier.Prepare(t.Context(), suspendsIn(v.claim)))
 	ctx, restart := context.WithCancel(t.Context())

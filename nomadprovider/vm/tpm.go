@@ -103,7 +103,7 @@ func (o *tpmOutput) Write(data []byte) (int, error) {
 }
 
 func (v *VM) reportTPM(line string) {
-	v.event(true, reasonFailedTPM, "swtpm reports %q. If AppArmor denies it access, run nomad-kubelet client-setup "+
+	v.events.Warn(reasonFailedTPM, "swtpm reports %q. If AppArmor denies it access, run nomad-kubelet client-setup "+
 		"on the Nomad client", line)
 }
 

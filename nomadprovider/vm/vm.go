@@ -9,17 +9,19 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -36,16 +38,19 @@ type VM struct {
 	dir     string // the directory of its task
 	archive string // the path of the disk with the files for the guest
 	log     hclog.Logger
+	events  machine.Events
 	changed chan struct{}
 	// ended gets a value when a qemu process has ended.
 	ended   chan struct{}
 	command commandState
-	limits  limitState
+	limits  machine.Limits
 
 	// claimSizes maps the path of a mounted claim's disk to the claim's capacity in bytes.
 	claimSizes sync.Map
 	// process is the running qemu, or nil.
 	process atomic.Pointer[process]
+	// starts announces that [VM.manageStarts] has taken a step.
+	starts broadcast
 	// lastQemu is the last result of findQemu.
 	lastQemu atomic.Pointer[qemuproc.Process]
 	// locks replaces claimlock.System in tests.
@@ -60,18 +65,24 @@ type VM struct {
 // is the directory for disks that are kept in RAM. The callback `beginLog` creates the log file for the VM's next start
 // and returns its path.
 func New(dir, memory string, record Record, beginLog func() (string, error), log hclog.Logger) (*VM, error) {
-	v := &VM{
+	v := newVM(dir, memory, record, log)
+	v.console.begin = beginLog
+	return v, v.console.resume()
+}
+
+func newVM(dir, memory string, record Record, log hclog.Logger) *VM {
+	return &VM{
 		Console: Console{Socket: filepath.Join(dir, vmspec.Console)},
 		console: consoleLog{
 			// Nomad writes the task's standard output here (client/taskrunner/logmon_hook.go, client/logmon/logmon.go).
 			source: filepath.Join(filepath.Dir(dir), "alloc", "logs", filepath.Base(dir)+".stdout."),
-			state:  filepath.Join(dir, "local", ".k8s", "log"), begin: beginLog,
+			state:  filepath.Join(dir, "local", ".k8s", "log"),
 		},
 		record: record, dir: dir, archive: filepath.Join(memory, filepath.Base(vmspec.PodDisk)), log: log,
-		changed: make(chan struct{}, 1), command: commandState{stopChanged: make(chan struct{}, 1)},
-		ended: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1),
+		ended:   make(chan struct{}, 1), events: record.Event,
+		limits: machine.Limits{Dir: diskfile.Dir(dir), Cgroup: record.Cgroup, Log: log},
 	}
-	return v, v.console.resume()
 }
 
 func (v *VM) files() diskfile.Dir { return diskfile.Dir(v.dir) }
@@ -89,9 +100,6 @@ func (v *VM) Run(ctx context.Context, hasCommand bool) {
 		}
 	})
 	all.Go(func() { syncGuest(ctx, v.changed, v.archive, v.way) })
-	if hasCommand {
-		all.Go(func() { v.superviseCommand(ctx) })
-	}
 	if err := v.watch(ctx); err != nil && ctx.Err() == nil {
 		v.log.Error("watching VM failed, it has no log and cannot be shut down by Nomad", "error", err)
 	}
@@ -134,7 +142,7 @@ func (v *VM) Kill(ctx context.Context) error {
 	if killed, err := v.killWaiting(); killed || err != nil {
 		return err
 	}
-	if p := v.process.Load(); p != nil && p.saving.Load() {
+	if p := v.process.Load(); p != nil && p.Suspending() {
 		return v.killSaving(p)
 	}
 	v.command.kill.Store(v.socketID())
@@ -142,7 +150,7 @@ func (v *VM) Kill(ctx context.Context) error {
 	defer cancel()
 	err := Kill(asking, v.path(vmspec.Monitor))
 	if p := v.process.Load(); err != nil && ctx.Err() == nil && p != nil && blocked(asking, err) {
-		return syscall.Kill(p.PID, syscall.SIGKILL)
+		return p.Kill()
 	}
 	return err
 }
@@ -167,6 +175,13 @@ func (v *VM) Inspect(ctx context.Context) (pid int, m *Memory, err error) {
 	}
 	return pid, (*Memory)(reported), err
 }
+
+// SetLimits saves the limits, unless the VM has some: it cannot be resized. They apply at once to a qemu that has a
+// cgroup, and otherwise from the next start.
+func (v *VM) SetLimits(l vmlimits.Limits) error { return v.limits.Set(l, v.qemu) }
+
+// Throttling returns how the CPU limit has slowed down the VM since its start.
+func (v *VM) Throttling() (podcgroup.Throttling, error) { return v.limits.Throttling() }
 
 // consoleRetry is the pause after a failed copy of the console.
 const consoleRetry = 5 * time.Second

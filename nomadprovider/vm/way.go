@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -101,18 +99,6 @@ func pingProgram(ctx context.Context, session *guestconn.Conn) error {
 	return session.Ping(ctx)
 }
 
-// takenOver returns the running qemu, or nil. After a restart of the agent, it waits until that is known.
-func (v *VM) takenOver(ctx context.Context) *process {
-	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
-	defer cancel()
-	for v.process.Load() == nil && v.awaitsTakeover() && v.Running() {
-		if !timeutil.Sleep(ctx, 50*time.Millisecond) {
-			break
-		}
-	}
-	return v.process.Load()
-}
-
 // announceGuestAgent records an event, once for each qemu process.
 func (v *VM) announceGuestAgent(p *process) {
 	if p == nil || p.usesGuestAgent.Swap(true) {
@@ -122,17 +108,17 @@ func (v *VM) announceGuestAgent(p *process) {
 	if p.program() == nil {
 		reason = "this VM has the first definition of the machine, without the guest program"
 	}
-	v.event(false, reasonGuestAgent,
+	v.events.Note(reasonGuestAgent,
 		"Using qemu-guest-agent, because %s. So exec has no terminal, and limits its input and output", reason)
 }
 
-// checkPorts returns an error at once if the guest has opened no way. Call it before [VM.way] while you hold the
-// control socket, because the way can depend on qemu's answer.
-func (v *VM) checkPorts(p *process, q monitor.Monitor) error {
+// checkPorts returns an error at once if the guest has opened no way. Call it before [VM.way] in an operation,
+// because the way can depend on qemu's answer.
+func (v *VM) checkPorts(ctx context.Context, p *process) error {
 	if session, _, _ := p.program().state(); session != nil {
 		return nil
 	}
-	program, guestAgent, err := openPorts(p.ctx, p, q)
+	program, guestAgent, err := openPorts(ctx, p)
 	if err == nil && !program && !guestAgent {
 		return errNoPorts
 	}
@@ -140,8 +126,8 @@ func (v *VM) checkPorts(p *process, q monitor.Monitor) error {
 }
 
 // openPorts asks qemu which ports the guest has opened, and tells the link.
-func openPorts(ctx context.Context, p *process, q monitor.Monitor) (program, guestAgent bool, err error) {
-	ports, err := q.Ports(ctx)
+func openPorts(ctx context.Context, p *process) (program, guestAgent bool, err error) {
+	ports, err := p.Monitor.Ports(ctx)
 	if err != nil {
 		return false, false, err
 	}

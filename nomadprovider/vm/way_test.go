@@ -78,10 +78,7 @@ func bootLinux(t *testing.T, claim, programs string) *linuxVM {
 
 // startAgent manages the VM like a new agent.
 func (v *linuxVM) startAgent() {
-	v.VM = &VM{
-		dir: v.dir, record: v.record, log: v.log, archive: v.archive, locks: v.locks, programDir: v.programDir,
-		console: v.console, changed: make(chan struct{}, 1), command: commandState{stopChanged: make(chan struct{}, 1)},
-	}
+	v.VM = v.otherAgent().VM
 	ctx, cancel := context.WithCancel(v.t.Context())
 	ended := make(chan struct{})
 	go func() { defer close(ended); v.Run(ctx, true) }()
