@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -40,14 +42,14 @@ var (
 // An archive collects the pod's files in a tar file, which carries them into the VM.
 type archive struct {
 	disk string
-	find wayFinder
+	find guest.Finder
 	size int64
 	buf  bytes.Buffer
 	tar  *tar.Writer
 	err  error // from adding the scripts and the container's command; Commit returns it
 }
 
-func newArchive(e agentapi.Entry, find wayFinder) *archive {
+func newArchive(e agentapi.Entry, find guest.Finder) *archive {
 	a := &archive{disk: e.Disk, find: find, size: e.SizeMB * mebibyte}
 	a.tar = tar.NewWriter(&a.buf)
 	files := []agentapi.Entry{{File: "apply", Data: guestApply, Mode: 0o500}, {File: "run", Data: guestRun, Mode: 0o500}}
@@ -101,7 +103,7 @@ func (a *archive) Commit() error {
 		}
 	}
 	err = updateGuest(ctx, a.disk, a.find)
-	if errors.Is(err, errNoResponse) {
+	if errors.Is(err, guest.ErrNoResponse) {
 		return nil // the guest is booting or has no way in; syncGuest retries later
 	}
 	return err
@@ -150,8 +152,9 @@ const (
 // updateGuest sends the pod's files to the running guest, if the guest's copy may be outdated (see outdatedMark). A
 // stopped VM needs no update, because it reads the files at the next boot.
 //
-// The caller must hold the lock of `disk`. updateGuest returns errNoResponse if the guest does not respond in time.
-func updateGuest(ctx context.Context, disk string, find wayFinder) error {
+// The caller must hold the lock of `disk`. updateGuest returns guest.ErrNoResponse if the guest does not respond in
+// time.
+func updateGuest(ctx context.Context, disk string, find guest.Finder) error {
 	if _, err := os.Stat(outdatedMark(disk)); err != nil {
 		return nil
 	}
@@ -164,7 +167,7 @@ func updateGuest(ctx context.Context, disk string, find wayFinder) error {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
 		return os.Remove(outdatedMark(disk)) // the VM is not running
 	case err != nil && finding.Err() != nil:
-		return errNoResponse
+		return guest.ErrNoResponse
 	case err != nil:
 		return err
 	}
@@ -176,22 +179,22 @@ func updateGuest(ctx context.Context, disk string, find wayFinder) error {
 	if err != nil {
 		return err
 	}
-	stderr := &head{limit: maxGuestError}
+	stderr := &guest.Head{Limit: guestapi.MaxError}
 	argv := []string{"sh", "-c", liveScript, "sh"}
 	if card, err := os.ReadFile(resumedMark(disk)); err == nil {
 		argv = append(argv, strconv.FormatInt(time.Now().Round(time.Second).Unix(), 10), string(card))
 	}
-	code, err := w.run(ctx, guestProcess{
-		argv: argv, Streams: guestconn.Streams{In: bytes.NewReader(data[:used]), Out: &head{}, Err: stderr},
-		hangUp: int(syscall.SIGTERM), // so that it deletes its copy of the files
+	code, err := w.Run(ctx, guest.Process{
+		Argv: argv, Streams: guestconn.Streams{In: bytes.NewReader(data[:used]), Out: &guest.Head{}, Err: stderr},
+		HangUp: int(syscall.SIGTERM), // so that it deletes its copy of the files
 	})
 	switch {
 	case ctx.Err() != nil, errors.Is(err, guestconn.ErrLost):
-		return errNoResponse
+		return guest.ErrNoResponse
 	case err != nil:
 		return err
 	case code != 0:
-		return fmt.Errorf("update the files in the guest: %w", guestconn.NewRefusal(strings.TrimSpace(string(stderr.data))))
+		return fmt.Errorf("update the files in the guest: %w", guestconn.NewRefusal(strings.TrimSpace(string(stderr.Data))))
 	}
 	return errors.Join(os.RemoveAll(resumedMark(disk)), os.Remove(outdatedMark(disk)))
 }
@@ -211,7 +214,7 @@ func archiveLength(disk []byte) (int, error) {
 
 // syncGuest keeps the pod's files in the running guest up to date, until ctx ends. It retries failed updates with
 // exponential back-off.
-func syncGuest(ctx context.Context, changed <-chan struct{}, disk string, find wayFinder) {
+func syncGuest(ctx context.Context, changed <-chan struct{}, disk string, find guest.Finder) {
 	pause := maxRetry
 	for {
 		if trySync(ctx, disk, find) {
@@ -243,7 +246,7 @@ func retryAfter(markerFile string, pause time.Duration) <-chan time.Time {
 }
 
 // trySync tries once to update the pod's files in the guest. It reports whether they are up to date.
-func trySync(ctx context.Context, disk string, find wayFinder) bool {
+func trySync(ctx context.Context, disk string, find guest.Finder) bool {
 	lock, err := exclusive(ctx, disk)
 	if err != nil {
 		return false

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -96,7 +97,7 @@ func TestArchiveBehind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	find := agent{socket: silent}.find
+	find := guest.Agent{Socket: silent}.Find
 	calls := make(chan struct{}, 10)
 	go func() {
 		for {
@@ -121,7 +122,7 @@ func TestArchiveBehind(t *testing.T) {
 	if err := put("two").rewrite(); err != nil {
 		t.Fatal(err)
 	}
-	if err := updateGuest(t.Context(), disk, find); !errors.Is(err, errNoResponse) {
+	if err := updateGuest(t.Context(), disk, find); !errors.Is(err, guest.ErrNoResponse) {
 		t.Errorf("%v", err)
 	}
 	<-calls
@@ -197,13 +198,16 @@ cd /; ls /run/nomad-kubelet; stat -c %a /run/nomad-kubelet/environ`
 	}
 }
 
-// notingWay is a [way] that only notes its command.
+// notingWay is a [guest.Way] that only notes its command.
 type notingWay struct {
-	way
-	command guestProcess
+	guest.Way
+	command guest.Process
 }
 
-func (w *notingWay) run(_ context.Context, c guestProcess) (int, error) { w.command = c; return 0, nil }
+func (w *notingWay) Run(_ context.Context, c guest.Process) (int, error) {
+	w.command = c
+	return 0, nil
+}
 
 // The guest program signals an update at its timeout, at a suspend, and at a restart of the agent. The update leaves no
 // copy of the files behind, and the next one completes it.
@@ -215,12 +219,12 @@ func TestInterruptedUpdate(t *testing.T) {
 	}
 	disk := filepath.Join(dir, "new")
 	succeed(t, os.WriteFile(outdatedMark(disk), nil, 0o600),
-		updateGuest(t.Context(), disk, func(context.Context) (way, error) { return w, nil }))
+		updateGuest(t.Context(), disk, func(context.Context) (guest.Way, error) { return w, nil }))
 	const script = `cd "$1"; signal=$2; shift 2; "$@" <old
 mkdir /mnt/bin; printf '#!/bin/sh\n[ "$2" != ..data/new ] || kill -%s 0\nexec busybox ln "$@"' $signal >/mnt/bin/ln
 chmod +x /mnt/bin/ln; if (PATH=/mnt/bin:$PATH setsid "$@" <new; exit) 2>/dev/null; then echo not interrupted; fi
 "$@" <new; cd /run/nomad-kubelet; ls . volumes/v; ls -d volumes/v/..[0-9]* | wc -l`
-	got := inGuest(t, script, append([]string{dir, strconv.Itoa(w.command.hangUp)}, w.command.argv...)...)
+	got := inGuest(t, script, append([]string{dir, strconv.Itoa(w.command.HangUp)}, w.command.Argv...)...)
 	if want := ".:\ndisks\nenv\nenviron\nrun\nvolumes\n\nvolumes/v:\nnew\n1\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

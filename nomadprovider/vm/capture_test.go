@@ -3,10 +3,8 @@ package vm
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,12 +22,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // dataArgs add the disk of a mounted claim, and give both disks a device.
-const dataArgs = claimArgs + ",id=vol-a -device virtio-blk-pci,drive=vol-a,serial=a -device virtio-blk-pci,drive=root"
+const dataArgs = qemuargs.Claim +
+	",id=vol-a -device virtio-blk-pci,drive=vol-a,serial=a -device virtio-blk-pci,drive=root"
 
 // A diskVM has a root volume, and a mounted claim in the directory data.
 type diskVM struct {
@@ -155,7 +155,7 @@ func TestCaptureIsOneMoment(t *testing.T) {
 	waitUntil(t, "the writer counts", func() bool { return byteAt(t, v.data+"/disk.img", end) > 0 })
 	root, data := v.export()
 	stop()
-	if succeed(t, <-written); v.process.Load().disks.copied.Load() == 0 {
+	if succeed(t, <-written); v.process.Load().disks.Copied.Load() == 0 {
 		t.Error("the copy counts as stalled")
 	}
 
@@ -208,7 +208,7 @@ func (v diskVM) setSpeed(speed int) error {
 // beginCapture returns when a copy of the mounted claim hardly moves.
 func (v diskVM) beginCapture(ctx context.Context) <-chan error {
 	v.t.Helper()
-	result, speed := make(chan error, 1), &v.process.Load().disks.speed
+	result, speed := make(chan error, 1), &v.process.Load().disks.Speed
 	speed.Store(1)
 	defer speed.Store(0)
 	go func() { _, _, err := v.Capture(ctx, []string{v.data}, v.create); result <- err }()
@@ -224,7 +224,7 @@ func TestCaptureOnFullDisk(t *testing.T) {
 	defer syscall.Unmount(v.scratch, syscall.MNT_DETACH)
 	result := v.beginCapture(t.Context())
 	succeed(t, v.write("vol-a", 2, last, 8*mebibyte), v.setSpeed(0))
-	if err := <-result; !errors.Is(err, errGap) {
+	if err := <-result; !strings.Contains(fmt.Sprint(err), "could not write all") {
 		t.Errorf("got %v, want the gap", err)
 	}
 	if got, left := byteAt(t, v.data+"/disk.img", 4<<30-1), v.leftovers(); got != 2 || len(left) > 0 {
@@ -313,67 +313,6 @@ func TestNextAgentDropsCopyBeforeSave(t *testing.T) {
 	}
 }
 
-func TestFirmwareOfAnotherMoment(t *testing.T) {
-	v := diskVM{testVM: newTestVM(t, t.TempDir()), scratch: t.TempDir()}
-	state := v.path(vmspec.TPMState + "/state")
-	succeed(t, os.Mkdir(v.path(vmspec.TPMState), 0o700), os.WriteFile(state, []byte("old"), 0o600))
-	files, err := v.readFirmware(v.create)
-	succeed(t, err, v.checkFirmware(files), os.WriteFile(state, []byte("new"), 0o600))
-	if err := v.checkFirmware(files); !errors.Is(err, errFirmwareChanged) {
-		t.Errorf("got %v", err)
-	}
-	for name, change := range map[string]func() error{
-		"large": func() error { return os.Truncate(state, maxStateBytes+1) },
-		"link":  func() error { return errors.Join(os.Remove(state), os.Symlink("/etc/passwd", state)) },
-	} {
-		succeed(t, os.Remove(state), os.WriteFile(state, nil, 0o600), change())
-		if _, err := v.readFirmware(nil); err == nil {
-			t.Errorf("%s: no error", name)
-		}
-	}
-}
-
-// Whatever qemu writes to the tables, a copy that is accepted has no more data than its file.
-func FuzzDiskCopy(f *testing.F) {
-	const table, data, size = 4 * diskfile.ClusterSize, 5 * diskfile.ClusterSize, 16*diskfile.ClusterSize - 512
-	for _, entry := range []uint64{readsAsZero, 0, data, data | isCompressed, 1 << 40, offsetMask} {
-		f.Add(uint64(table), uint64(readsAsZero), entry)
-		f.Add(uint64(table), entry, entry)
-		f.Add(entry, uint64(readsAsZero), uint64(data))
-	}
-	path := filepath.Join(f.TempDir(), "copy")
-	f.Fuzz(func(t *testing.T, l1, most, last uint64) {
-		image, err := diskfile.Overlay(size, "", "")
-		image = append(image, make([]byte, 2*diskfile.ClusterSize)...)
-		binary.BigEndian.PutUint64(image[l1Offset:], l1)
-		for n := range 15 {
-			binary.BigEndian.PutUint64(image[table+8*n:], most)
-		}
-		binary.BigEndian.PutUint64(image[table+8*15:], last)
-		succeed(t, err, os.WriteFile(path, image, 0o600))
-		c := &diskCopy{size: size}
-		c.Raw = true
-		c.file, err = os.Open(path)
-		succeed(t, err)
-		defer c.file.Close()
-		err = c.finish(t.Context())
-		if l1 == table && most == readsAsZero && (last == data) != (err == nil) && (last == data || last == 0) {
-			t.Fatalf("got %v", err)
-		} else if err != nil {
-			return
-		}
-		stored := int64(0)
-		for begin, end, err := c.Data(0); begin < size; begin, end, err = c.Data(end) {
-			if stored += end - begin; err != nil || end <= begin || end > size || stored > int64(len(image)) {
-				t.Fatalf("got the data from %d to %d, and %v", begin, end, err)
-			}
-		}
-		if n, err := io.Copy(io.Discard, io.NewSectionReader(c, 0, 2*size)); n != size && !errors.Is(err, errGap) {
-			t.Errorf("got %d bytes, and %v", n, err)
-		}
-	})
-}
-
 // pretendDisk gives a VM without a qemu the arguments for a disk in the directory of a volume.
 func pretendDisk(t *testing.T) (v *testVM, volume string) {
 	t.Helper()
@@ -405,12 +344,12 @@ func TestCaptureStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const moving = time.Hour
 		v, volume := pretendDisk(t)
-		work, begin := &v.process.Load().disks, time.Now()
+		work, begin := v.process.Load().disks, time.Now()
 		v.process.Load().Begin(t.Context(), machine.Routine, func(ctx context.Context) error { <-ctx.Done(); return nil })
 		synctest.Wait()
 		go func() {
 			for time.Since(begin) < moving && timeutil.Sleep(t.Context(), time.Minute) {
-				work.copied.Add(1)
+				work.Copied.Add(1)
 			}
 		}()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*moving)

@@ -2,111 +2,85 @@ package vm
 
 import (
 	"context"
+	"errors"
 	"os"
-	"path/filepath"
-	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/livedisk"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
-// The disks in claims can grow, and can be copied, while the guest runs. Only one of these happens at a time, and
-// neither during a suspend.
-
-// A claimDisk is a disk in a claim that the guest can write to.
-type claimDisk struct {
-	qemuproc.Drive
-	// volume is the directory of the claim, and name that of the file in it.
-	volume, name string
-}
-
-func (d claimDisk) path() string { return filepath.Join(d.volume, d.name) }
-
-func (v *VM) claimDisks(qemu *qemuproc.Process) (disks []claimDisk) {
-	for _, d := range qemu.Drives {
-		file, _ := v.files().ClaimFile(d) // qemu cannot start without the link
-		if d.File == vmspec.RootDisk {
-			if volume, err := os.Readlink(v.path(vmspec.State)); err == nil {
-				disks = append(disks, claimDisk{d, volume, filepath.Base(file)})
-			}
-		} else if d.Claim && !d.ReadOnly && file != "" {
-			disks = append(disks, claimDisk{d, filepath.Dir(file), filepath.Base(file)})
-		}
-	}
-	return disks
-}
-
-// Writes reports whether the VM runs, and can write to a disk in the directory of a volume. qemu must have it open,
-// because a guest that has taken over its qemu can change the arguments that the next agent reads.
+// Writes reports whether the VM runs, and can write to a disk in the directory of a volume.
 func (v *VM) Writes(volume string) bool {
 	if !v.runs() {
 		return false
 	}
 	qemu := v.qemu()
-	return qemu != nil && slices.ContainsFunc(v.claimDisks(qemu), func(d claimDisk) bool {
-		if d.volume != volume {
-			return false
+	return qemu != nil && livedisk.Writes(v.files(), qemu, volume)
+}
+
+// wantedSize returns the capacity of a disk's claim in bytes, or 0 if the disk keeps its size.
+func (v *VM) wantedSize(d livedisk.Disk) int64 {
+	if d.Claim {
+		size, _ := v.claimSizes.Load(d.Path())
+		bytes, _ := size.(int64)
+		return bytes
+	}
+	if m, err := v.machine(); err == nil && m.Root != nil {
+		return m.Root.SizeMB * mebibyte
+	}
+	return 0
+}
+
+// growsLater reports whether [livedisk.Disks.Tend] must grow the file of a mounted claim: qemu has it, or a saved
+// memory does not fit another size.
+func (v *VM) growsLater() bool {
+	if v.files().Has(diskfile.SavedFile) {
+		return true
+	}
+	qemu := v.qemu()
+	return qemu != nil && qemu.Control && v.runs()
+}
+
+// Capture returns what the VM has in the directories of volumes, as it is at one moment. The data is in empty files
+// from create, which the caller must close. The guest runs meanwhile, and only its file systems are frozen briefly.
+func (v *VM) Capture(
+	ctx context.Context, volumes []string, create func() (*os.File, error),
+) ([]volumetar.Overlay, volumeapi.Moment, error) {
+	if p := v.takenOver(ctx); p != nil {
+		return p.disks.Capture(ctx, volumes, create)
+	}
+	return nil, volumeapi.Moment{}, errors.New("the VM does not run: wait for its start, or stop its pod")
+}
+
+// Lacks returns why the guest cannot use a capacity, in bytes, of the volume in a directory yet, or "".
+func (v *VM) Lacks(volume string, capacity int64) string {
+	if p := v.process.Load(); p != nil {
+		return p.disks.Lacks(volume, capacity)
+	}
+	return livedisk.NotYet
+}
+
+// MakeClaimDisk is [MakeDisk] for a claim that the guest mounts. It fails if another pod has the claim.
+func (v *VM) MakeClaimDisk(e agentapi.Entry) error {
+	return v.withClaim(e.Disk, e.ReadOnly, func() error {
+		if info, err := safefile.Stat(e.Disk); err == nil && diskfile.HasGrown(e, info) {
+			if v.growsLater() {
+				v.claimSizes.Store(e.Disk, e.SizeMB*mebibyte)
+				return nil
+			} else if v.runs() {
+				if err := livedisk.ReportNoGrowth(v.files(), v.events, e.Disk); err != nil {
+					return err
+				}
+			}
 		}
-		file, err := safefile.Stat(d.path())
-		return err == nil && qemu.HasOpen(file)
+		err := diskfile.MakeRaw(e)
+		if err == nil && e.Persistent != "" {
+			v.claimSizes.Store(e.Disk, e.SizeMB*mebibyte)
+		}
+		return err
 	})
-}
-
-// diskWork is the state of the disks of one qemu process.
-type diskWork struct {
-	// changed gets a value when there may be work for [VM.tendDisks].
-	changed chan struct{}
-	// growth maps the ID of a drive to its [growth].
-	growth sync.Map
-	// copied rises while a copy moves.
-	copied atomic.Int64
-	// speed limits new copies, in bytes per second. Only tests set it, to act while a copy runs.
-	speed atomic.Int64
-	// tidy is true while qemu has nothing of a copy. Only an operation uses it.
-	tidy bool
-}
-
-func (w *diskWork) poke() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
-}
-
-// withDisks begins an operation on the disks.
-func (v *VM) withDisks(ctx context.Context, p *process, f func(context.Context) error) <-chan error {
-	return p.Begin(ctx, machine.Routine, func(ctx context.Context) error {
-		if err := v.dropCopies(ctx, p); err != nil {
-			return err
-		}
-		return f(ctx)
-	})
-}
-
-// tendDisks grows the disks with their claims until qemu ends. It also removes what a failed copy has left in qemu,
-// such as that of a killed agent.
-func (v *VM) tendDisks(p *process) {
-	const longestPause = 30 * time.Second
-	if !p.Control || len(v.claimDisks(p.Process)) == 0 {
-		return
-	}
-	for pause := minRetry; ; {
-		var retry <-chan time.Time
-		if <-v.withDisks(p.Context(), p, func(ctx context.Context) error { return v.growDisks(ctx, p) }) == nil {
-			pause = minRetry
-		} else {
-			retry, pause = time.After(pause), min(2*pause, longestPause)
-		}
-		select {
-		case <-p.Context().Done():
-			return
-		case <-p.disks.changed:
-		case <-retry:
-		}
-	}
 }

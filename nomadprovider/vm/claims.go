@@ -7,16 +7,26 @@ import (
 	"path/filepath"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 )
 
 // qemu opens the files of a claim by their paths. A check of them holds only while no other pod has the claim.
 
-func (v *VM) claimLocks() claimlock.Dir { return cmp.Or(v.locks, claimlock.System) }
+// claims locks the claims of a VM. log is [Record.Log].
+type claims struct {
+	locks claimlock.Dir
+	dir   diskfile.Dir
+	log   string
+}
 
-func (v *VM) holder(pid int) claimlock.Holder {
-	return claimlock.Holder{Allocation: filepath.Base(filepath.Dir(v.dir)), Log: v.record.Log, VM: true, PID: pid}
+func (v *VM) claims() claims {
+	return claims{cmp.Or(v.locks, claimlock.System), v.files(), v.record.Log}
+}
+
+func (c claims) holder(pid int) claimlock.Holder {
+	return claimlock.Holder{Allocation: filepath.Base(filepath.Dir(string(c.dir))), Log: c.log, VM: true, PID: pid}
 }
 
 // addClaim adds the claim in which a file is.
@@ -31,25 +41,25 @@ func addClaim(h *claimlock.Holder, file string, readOnly bool) error {
 	return err
 }
 
-func (v *VM) claimsOf(qemu *qemuproc.Process) (claimlock.Holder, error) {
-	h := v.holder(qemu.PID)
-	err := v.files().ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error { return addClaim(&h, path, d.ReadOnly) })
+func (c claims) of(qemu *qemuproc.Process) (claimlock.Holder, error) {
+	h := c.holder(qemu.PID)
+	err := c.dir.ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error { return addClaim(&h, path, d.ReadOnly) })
 	return h, err
 }
 
-// lockClaims locks the claims of a waiting qemu until it ends. It fails if another pod has one of them.
-func (v *VM) lockClaims(qemu *qemuproc.Process) error {
-	h, err := v.claimsOf(qemu)
+// lock locks the claims of a waiting qemu until it ends. It fails if another pod has one of them.
+func (c claims) lock(qemu *qemuproc.Process) error {
+	h, err := c.of(qemu)
 	if err == nil {
-		_, err = v.claimLocks().Acquire(h)
+		_, err = c.locks.Acquire(h)
 	}
 	return err
 }
 
-// adoptClaims locks the claims of a qemu that has them open already.
-func (v *VM) adoptClaims(qemu *qemuproc.Process) error {
-	h, err := v.claimsOf(qemu)
-	return errors.Join(err, v.claimLocks().Adopt(h))
+// adopt locks the claims of a qemu that has them open already.
+func (c claims) adopt(qemu *qemuproc.Process) error {
+	h, err := c.of(qemu)
+	return errors.Join(err, c.locks.Adopt(h))
 }
 
 // withClaim calls f while the VM has the claim in which a file is.
@@ -57,11 +67,11 @@ func (v *VM) withClaim(file string, readOnly bool, f func() error) error {
 	if v.process.Load() != nil {
 		return f()
 	}
-	h := v.holder(os.Getpid())
+	h := v.claims().holder(os.Getpid())
 	if err := addClaim(&h, file, readOnly); err != nil {
 		return err
 	}
-	release, err := v.claimLocks().Acquire(h)
+	release, err := v.claims().locks.Acquire(h)
 	if err != nil {
 		return err
 	}

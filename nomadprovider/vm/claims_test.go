@@ -38,7 +38,7 @@ func TestClaimIsLocked(t *testing.T) {
 	_, err = v.locks.Acquire(container)
 	wantBusy("container", err)
 
-	succeed(t, os.RemoveAll(string(v.locks)), v.adoptClaims(v.qemu()))
+	succeed(t, os.RemoveAll(string(v.locks)), v.claims().adopt(v.qemu()))
 	_, err = v.locks.Acquire(container)
 	wantBusy("container after an upgrade", err)
 	succeed(t, qemu.Process.Kill())

@@ -27,15 +27,15 @@ func TestGuestEvadesStopSignal(t *testing.T) {
 	go func() {
 		defer cancel()
 		for range 4 {
-			agent, err := port.Accept()
+			conn, err := port.Accept()
 			if err != nil {
 				return
 			}
-			in := guestapi.NewReader(agent)
+			in := guestapi.NewReader(conn)
 			hello, _ := in.AgentHello() // after an error, the agent connects again
-			_, _ = agent.Write(hello.Append(nil))
+			_, _ = conn.Write(hello.Append(nil))
 			_, _ = in.Frame(hello.Tag)
-			agent.Close()
+			conn.Close()
 		}
 	}()
 	var log bytes.Buffer
@@ -43,9 +43,9 @@ func TestGuestEvadesStopSignal(t *testing.T) {
 	p := v.newProcess(ctx, &qemuproc.Process{Drives: []qemuproc.Drive{{File: guestapi.Disk}}})
 	v.process.Store(p)
 	v.command.exists.Store(true)
-	v.command.stop.Store("id")
-	go v.connectProgram(p)
-	v.forwardStop(ctx, "id", Exit{})
+	v.command.stop.Store(v.socketID())
+	go p.guest.Connect(func() {})
+	p.supervisor.forwardStop(ctx, Exit{})
 	if strings.Count(log.String(), "\n") != 1 {
 		t.Errorf("got this log, want one warning:\n%s", &log)
 	}

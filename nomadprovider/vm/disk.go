@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -21,7 +22,7 @@ type Files interface {
 
 // MakeDisk is [VM.MakeDisk] for a guest that is reached only through the socket of its qemu-guest-agent.
 func MakeDisk(e agentapi.Entry, agentSocket string) (Files, error) {
-	return beginDisk(e, agent{socket: agentSocket}.find)
+	return beginDisk(e, guest.Agent{Socket: agentSocket}.Find)
 }
 
 // MakeDisk creates or updates a disk of the VM.
@@ -30,7 +31,7 @@ func MakeDisk(e agentapi.Entry, agentSocket string) (Files, error) {
 // disks, the caller must call Add and then Commit on the returned [Files]. For other disks, MakeDisk returns nil.
 func (v *VM) MakeDisk(e agentapi.Entry) (Files, error) { return beginDisk(e, v.way) }
 
-func beginDisk(e agentapi.Entry, find wayFinder) (Files, error) {
+func beginDisk(e agentapi.Entry, find guest.Finder) (Files, error) {
 	switch {
 	case e.Archive:
 		return newArchive(e, find), nil

@@ -1,3 +1,3 @@
-// Package vm manages the VMs on a Nomad client for the agent: their disks, guest agent, serial console, memory
-// statistics and power.
+// Package vm adapts the Nomad task of a VM to the agent: its record, its console, the pod's files and the exit code.
+// The packages below internal/client/machine own the running qemu.
 package vm

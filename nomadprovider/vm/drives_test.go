@@ -19,19 +19,17 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// Arguments of qemu, as in a job.
+const asServer, rootArgs, memoryArgs = qemuargs.AsServer, qemuargs.Root, qemuargs.Memory
+
+// The reasons of the events about a saved memory.
 const (
-	asServer   = ",server=on,wait=off"
-	qmpArgs    = " -chardev socket,id=control,path=" + vmspec.Control + asServer + " -qmp chardev:control"
-	rootArgs   = " -S" + qmpArgs + qcow2Drive + vmspec.RootDisk + ",id=root"
-	memoryArgs = qcow2Drive + vmspec.MemoryDisk + ",node-name=memory"
-	qcow2Drive = " -drive if=none,driver=qcow2,file.filename="
-	varsArgs   = " -drive if=none,format=raw,file=" + vmspec.FirmwareVars
-	claimArgs  = " -drive if=none,driver=raw,file.filename=local/vol-a.img"
+	reasonSuspended, reasonFailedSuspend  = "Suspended", "FailedSuspend"
+	reasonFailedFlush, reasonFailedResume = "FailedGuestSync", "FailedResume"
 )
 
 // A testVM has a real qemu without a guest system, and a claim at [vmspec.State].
@@ -168,7 +166,7 @@ func TestDrivesAreChecked(t *testing.T) {
 			link, outside := filepath.Join(v.claim, name), filepath.Join(t.TempDir(), "outside")
 			succeed(t, os.Rename(link, outside), os.Symlink(outside, link),
 				os.Symlink(v.claim+"/disk.img", v.path("local/vol-a.img")), v.Prepare(t.Context(), vmspec.Machine{}))
-			qemu := launch(t, v.dir, rootArgs+varsArgs+claimArgs)
+			qemu := launch(t, v.dir, rootArgs+qemuargs.Vars+qemuargs.Claim)
 			v.manage()
 			v.wantEvent("not a regular file")
 			succeed(t, v.Kill(t.Context()))

@@ -9,7 +9,9 @@ import (
 	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // exitCannotRun is the exit code of a command that could not be run, as in a shell.
@@ -19,8 +21,8 @@ const exitCannotRun = 126
 // be run, it writes the reason to errOut and returns exit code 126. It returns an error only if ctx ends or errOut
 // fails. At the end of ctx, the command gets SIGHUP.
 func (v *VM) Exec(ctx context.Context, argv []string, in io.Reader, out, errOut io.Writer) (code int, err error) {
-	code, err = v.exec(ctx, guestProcess{
-		argv: argv, Streams: guestconn.Streams{In: in, Out: out, Err: errOut}, hangUp: int(syscall.SIGHUP),
+	code, err = v.exec(ctx, guest.Process{
+		Argv: argv, Streams: guestconn.Streams{In: in, Out: out, Err: errOut}, HangUp: int(syscall.SIGHUP),
 	})
 	return exitCodeOf(ctx, code, err, errOut)
 }
@@ -29,8 +31,8 @@ func (v *VM) Exec(ctx context.Context, argv []string, in io.Reader, out, errOut 
 func (v *VM) ExecInTerminal(
 	ctx context.Context, argv []string, in io.Reader, out io.Writer, sizes <-chan guestapi.Size,
 ) (code int, err error) {
-	return v.exec(ctx, guestProcess{
-		argv: argv, Streams: guestconn.Streams{In: in, Out: out, Sizes: sizes}, terminal: true, hangUp: int(syscall.SIGHUP),
+	return v.exec(ctx, guest.Process{
+		Argv: argv, Streams: guestconn.Streams{In: in, Out: out, Sizes: sizes}, Terminal: true, HangUp: int(syscall.SIGHUP),
 	})
 }
 
@@ -40,12 +42,12 @@ func (v *VM) Probe(ctx context.Context, argv []string, out io.Writer) (code int,
 	if slices.Equal(argv, []string{"true"}) {
 		// This is also the probe of "vm-ready: agent". The answer of a guest agent is enough: it may run no commands.
 		w, err := v.way(ctx)
-		if _, isAgent := w.(agent); isAgent || err != nil {
+		if _, isAgent := w.(guest.Agent); isAgent || err != nil {
 			return exitCodeOf(ctx, 0, err, out)
 		}
 	}
-	code, err = v.exec(ctx, guestProcess{
-		argv: argv, Streams: guestconn.Streams{Out: out, Err: out}, hangUp: int(syscall.SIGKILL),
+	code, err = v.exec(ctx, guest.Process{
+		Argv: argv, Streams: guestconn.Streams{Out: out, Err: out}, HangUp: int(syscall.SIGKILL),
 	})
 	if _, refused := errors.AsType[guestconn.Refusal](err); refused {
 		return 0, err
@@ -62,13 +64,21 @@ func exitCodeOf(ctx context.Context, code int, err error, errOut io.Writer) (int
 	return exitCannotRun, err
 }
 
-func (v *VM) exec(ctx context.Context, c guestProcess) (int, error) {
+func (v *VM) exec(ctx context.Context, c guest.Process) (int, error) {
 	w, err := v.way(ctx)
 	if err != nil {
 		return 0, err
 	}
-	if c.env, err = environ(v.archive); err != nil {
+	if c.Env, err = environ(v.archive); err != nil {
 		return 0, fmt.Errorf("read the container's environment: %w", err)
 	}
-	return w.run(ctx, c)
+	return w.Run(ctx, c)
+}
+
+// way is a [guest.Finder]. Without a running qemu, its error says that there is no socket.
+func (v *VM) way(ctx context.Context) (guest.Way, error) {
+	if p := v.takenOver(ctx); p != nil {
+		return p.guest.Find(ctx)
+	}
+	return guest.Agent{Socket: v.path(vmspec.GuestAgent)}.Find(ctx)
 }

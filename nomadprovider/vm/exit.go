@@ -5,16 +5,12 @@ import (
 	"io"
 	"net"
 	"os"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
 // Exit has the paths through which the agent follows a VM's command, and sets the exit code of qemu.
@@ -34,55 +30,8 @@ const retryPause = time.Second
 // crashedCode is the exit code of qemu after a kernel panic in the guest.
 const crashedCode = 1
 
-// superviseCommand stops the container's command on request, and gives qemu the command's exit code, until ctx ends.
-// By itself, qemu exits with 0 whenever the guest shuts down, and Nomad would not restart an interrupted command.
-//
-// qemu's exit code is not always exact (see [monitor.Monitor.Exit]), so the pod's status uses the exit code in [Exit.File].
-func (v *VM) superviseCommand(p *process) {
-	ctx := p.Context()
-	if !v.command.exists.Load() {
-		v.forwardStop(ctx, v.socketID(), Exit{})
-		return
-	}
-	e := Exit{Port: v.path(vmspec.ExitPort), File: v.path(vmspec.Exit), Log: v.log}
-	for {
-		err := v.superviseProcess(ctx, p, e)
-		if !timeutil.Sleep(ctx, retryPause) {
-			return
-		}
-		if err != nil && !monitor.Disconnected(err) {
-			e.Log.Warn("setting the exit code of a VM failed", "error", err)
-		}
-	}
-}
-
-func (v *VM) superviseProcess(ctx context.Context, p *process, e Exit) error {
-	var all sync.WaitGroup
-	defer all.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	m, id := p.Monitor, v.socketID()
-	if err := m.OutliveGuest(ctx); err != nil {
-		return err
-	}
-	all.Go(func() { v.forwardStop(ctx, id, e) })
-	all.Go(func() { e.watchReport(ctx) })
-	all.Go(func() { e.collectReport(ctx, p.program()) })
-	panicked, err := e.awaitEnd(ctx, m)
-	if err != nil {
-		return err
-	}
-	switch code := e.code(); {
-	case v.command.kill.Load() == id:
-		return m.Exit(ctx, killedCode)
-	case panicked:
-		return m.Exit(ctx, crashedCode)
-	case code == nil:
-		return m.Exit(ctx, suspendedCode)
-	default:
-		return m.Exit(ctx, int(*code))
-	}
-}
+// interruptedCode is its exit code if the guest shuts down before the end of its command, as after SIGTERM.
+const interruptedCode = 143
 
 // watchReport keeps a guest from filling the disk through [Exit.File], until ctx ends. It also answers the report of a
 // failure: scripts of earlier releases wait for a line, and crash the guest if none comes.
@@ -101,32 +50,6 @@ func (e Exit) watchReport(ctx context.Context) {
 		}
 		<-round.Done()
 		cancel()
-	}
-}
-
-// collectReport gets the report from the guest program, stores it in [Exit.File], and then shuts the guest down. So the
-// guest waits while the agent is down.
-func (e Exit) collectReport(ctx context.Context, l *link) {
-	var warn sync.Once
-	for ctx.Err() == nil {
-		session, _, changed := l.state()
-		if session != nil {
-			w := programWay{session}
-			report, err := w.report(ctx)
-			if err == nil {
-				if err := e.store(report); err != nil { // the command then counts as interrupted
-					warn.Do(func() { e.Log.Warn("storing the exit code of a VM failed", "error", err) })
-				}
-				_, err = w.run(ctx, guestProcess{argv: []string{"poweroff"}, Streams: guestconn.Streams{Out: &head{}}})
-			}
-			if err != nil && timeutil.Sleep(ctx, retryPause) {
-				continue
-			}
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
 	}
 }
 

@@ -81,7 +81,7 @@ func TestEnds(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			go v.superviseCommand(v.process.Load())
+			go v.process.Load().supervisor.run()
 			_ = qemu.Wait()
 			report, _, err := readReport(v.path(vmspec.Exit))
 			if code := qemu.ProcessState.ExitCode(); code != tc.code || report != tc.report || err != nil {
@@ -96,7 +96,7 @@ func TestLongReport(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	v, qemu := bootSector(ctx, t, slices.Concat(listens, isUp, awaitsAgent, floods, halts))
 	defer func() { cancel(); _ = qemu.Wait() }()
-	go v.superviseCommand(v.process.Load())
+	go v.process.Load().supervisor.run()
 	if err := v.shutDown(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -69,7 +70,7 @@ func TestDisksWithoutControlSocket(t *testing.T) {
 	v := diskVM{newTestVM(t, t.TempDir()), t.TempDir(), t.TempDir()}
 	disk := agentapi.Entry{Disk: v.data + "/disk.img", Raw: true, Persistent: "a", SizeMB: 1}
 	succeed(t, os.Symlink(disk.Disk, v.path("local/vol-a.img")), v.MakeClaimDisk(disk))
-	launch(t, v.dir, claimArgs)
+	launch(t, v.dir, qemuargs.Claim)
 	v.manage()
 	waitUntil(t, "qemu runs", func() bool { return v.process.Load() != nil && v.Running() && v.Writes(v.data) })
 	disk.SizeMB = 2

@@ -1,9 +1,6 @@
 package vm
 
 import (
-	"bufio"
-	"bytes"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -34,46 +31,6 @@ func FuzzExitReport(f *testing.F) {
 			t.Errorf("wrong exit code for the line %q", line)
 		}
 	})
-}
-
-// A response yields no more output than it has bytes, and no long error.
-func FuzzGuestAgent(f *testing.F) {
-	for _, seed := range []string{
-		`{"return":{"exited":true,"exitcode":0,"out-data":"aGk="}}`, `{"return":{"exited":true,"signal":9}}`,
-		`{"return":{"exited":true,"err-truncated":true}}`, "old\xff{\"return\":1}", `{"return":null}`, "{}",
-		`{"error":{"desc":"` + strings.Repeat("x", 3000) + `"}}`,
-		`{"return":{"exitcode":` + strings.Repeat("9", 3000) + `}}`,
-	} {
-		f.Add(seed + "\n")
-	}
-	f.Fuzz(func(t *testing.T, sent string) {
-		if resync(io.Discard, bufio.NewReader(strings.NewReader(sent))) == nil {
-			t.Error("an old response counts as the answer to a new request")
-		}
-		var s execStatus
-		var out bytes.Buffer
-		err := receive(bufio.NewReader(strings.NewReader(sent)), &s)
-		if err == nil {
-			_, err = s.writeResult(&out, &out)
-		}
-		if out.Len() > len(sent) || err != nil && len([]rune(err.Error())) > 2*maxGuestError {
-			t.Errorf("got %d bytes of output, and error %v", out.Len(), err)
-		}
-	})
-}
-
-func TestEndlessResponse(t *testing.T) {
-	zeros, err := os.Open("/dev/zero")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer zeros.Close()
-	for _, result := range []any{new(int64), &execStatus{}} {
-		err := receive(bufio.NewReader(io.LimitReader(zeros, 2*maxOutputResponse)), result)
-		if err == nil || !strings.Contains(err.Error(), "longer than") {
-			t.Errorf("%T: got error %v, want the limit", result, err)
-		}
-	}
 }
 
 // The log has exactly the console's output. A guest cannot forge the time or the stream of an entry.

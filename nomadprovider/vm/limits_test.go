@@ -18,6 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/cgroupof"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -175,7 +176,7 @@ func TestLimitsInCgroupOfNomad(t *testing.T) {
 func TestOOMKill(t *testing.T) {
 	for _, missed := range []bool{false, true} {
 		v := newLimitedVM(t)
-		qemu := launch(t, v.dir, qmpArgs).Process
+		qemu := launch(t, v.dir, qemuargs.Control).Process
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- v.manageStarts(ctx) }()

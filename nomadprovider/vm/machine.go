@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -38,12 +39,11 @@ func (v *VM) findQemu() (*qemuproc.Process, error) {
 // machine returns what [VM.Prepare] has saved, as far as qemu has it. It is zero for most VMs.
 func (v *VM) machine() (m vmspec.Machine, err error) {
 	err = safefile.ReadJSON(v.path(machineFile), &m)
-	return v.fit(m), err
+	return fit(m, v.qemu()), err
 }
 
 // fit corrects a description by qemu's arguments.
-func (v *VM) fit(m vmspec.Machine) vmspec.Machine {
-	qemu := v.qemu()
+func fit(m vmspec.Machine, qemu *qemuproc.Process) vmspec.Machine {
 	if qemu == nil {
 		return m
 	}
@@ -71,7 +71,7 @@ func (v *VM) fit(m vmspec.Machine) vmspec.Machine {
 func (v *VM) update(old, asked vmspec.Machine) vmspec.Machine {
 	m := asked
 	m.FirmwareVars, m.TPMUser = cmp.Or(old.FirmwareVars, asked.FirmwareVars), cmp.Or(old.TPMUser, asked.TPMUser)
-	if asked.Root == nil || !v.isRoot(asked.Root) {
+	if asked.Root == nil || !isRoot(v.files(), asked.Root) {
 		m.Root = old.Root
 	}
 	if m.Root != nil && old.Root != nil {
@@ -81,12 +81,12 @@ func (v *VM) update(old, asked vmspec.Machine) vmspec.Machine {
 			m.Root.Suspend = nil
 		}
 	}
-	return v.fit(m)
+	return fit(m, v.qemu())
 }
 
 // isRoot reports whether a description is about the directory [vmspec.State].
-func (v *VM) isRoot(root *vmspec.Root) bool {
-	volume, err := os.Readlink(v.path(vmspec.State))
+func isRoot(dir diskfile.Dir, root *vmspec.Root) bool {
+	volume, err := os.Readlink(dir.Path(vmspec.State))
 	return err != nil || volume == root.Dir || filepath.Base(volume) == root.Persistent
 }
 

@@ -2,11 +2,9 @@ package vm
 
 import (
 	"os/exec"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
@@ -73,38 +71,5 @@ func TestResumeWithOtherQemu(t *testing.T) {
 				suspend(v)
 			}
 		})
-	}
-}
-
-func TestRespell(t *testing.T) {
-	const mon = "-mon chardev=a,mode=readline -mon chardev=b,mode=control "
-	lines := map[string]string{
-		"7.2.22":  mon + "-chroot jail -runas 1:1",
-		"9.0.2":   mon + "-run-with chroot=jail -runas 1:1",
-		"10.0.13": mon + "-run-with chroot=jail -run-with user=1:1",
-		"12.0.0":  "-monitor chardev:a -qmp chardev:b -run-with chroot=jail -run-with user=1:1",
-	}
-	const same = "qemu -monitor unix:/qm.sock -append -runas "
-	for from, has := range lines {
-		for to, want := range lines {
-			got := respell(strings.Fields(same+has), parseQemuVersion(from), parseQemuVersion(to))
-			if strings.Join(got, " ") != same+want {
-				t.Errorf("from %s to %s: got %q, want %s", from, to, got, want)
-			}
-		}
-	}
-}
-
-// These are the model max of qemu 7.2 and of qemu 10. With KVM, other numbers mean another CPU.
-func TestCPUOfOtherQemu(t *testing.T) {
-	then := fingerprint{Qemu: "7.2.22", CPU: &monitor.CPU{Model: "family 15 model 107", Features: map[string]uint64{"7.0.EBX": 1<<22 | 8}}}
-	for _, c := range []struct {
-		features  uint64
-		kvm, fits bool
-	}{{8, false, true}, {0, false, false}, {8, true, false}} {
-		cpu := &monitor.CPU{Model: "family 6 model 6", Features: map[string]uint64{"7.0.EBX": c.features}}
-		if err := then.compare(fingerprint{Qemu: "10.0.13", CPU: cpu, kvm: c.kvm}); (err == nil) != c.fits {
-			t.Errorf("%+v: got error %v", c, err)
-		}
 	}
 }

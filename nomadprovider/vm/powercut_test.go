@@ -141,7 +141,8 @@ func TestFilesOutlastPowerCut(t *testing.T) {
 	dir, cut := powercut.Disk(t)
 	v := newVM(dir, dir, Record{}, hclog.NewNullLogger())
 	disk := &qemuproc.Process{Drives: []qemuproc.Drive{{File: "local/disk"}}}
-	succeed(t, os.MkdirAll(v.path("local/.k8s"), 0o755), diskfile.MakeOverlay(agentapi.Entry{Disk: v.path("local/disk"), SizeMB: 8}),
+	succeed(t, os.MkdirAll(v.path("local/.k8s"), 0o755),
+		diskfile.MakeOverlay(agentapi.Entry{Disk: v.path("local/disk"), SizeMB: 8}),
 		v.files().CheckOverlays(disk), v.SetLimits(vmlimits.Limits{Processes: 2}),
 		safefile.WriteJSON(v.path(machineFile), vmspec.Machine{Screen: true}))
 	cut()
@@ -158,10 +159,10 @@ func TestDamagedJailIsRepaired(t *testing.T) {
 	powercut.Damages(t, func(t *testing.T, damage func(string)) {
 		v := &VM{dir: t.TempDir()}
 		file := v.path(vmspec.Jail + "/etc/resolv.conf")
-		succeed(t, v.makeJail())
+		succeed(t, makeJail(v.files()))
 		want, _ := os.ReadFile(file)
 		damage(file)
-		succeed(t, v.makeJail())
+		succeed(t, makeJail(v.files()))
 		if got, _ := os.ReadFile(file); string(got) != string(want) {
 			t.Errorf("got %q", got)
 		}

@@ -14,11 +14,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 )
 
+const reasonFailedGuestProgram = "FailedGuestProgram"
+
 // makeProgramDisk gives a qemu that has not opened its disks the current guest program. Without one, the disk is empty,
 // and the guest boots as one that cannot run the program.
 func (v *VM) makeProgramDisk() error {
 	disk := v.path(guestapi.Disk)
-	content, err := v.programArchive()
+	content, err := programArchive(v.programDir)
 	if err != nil {
 		v.events.Warn(reasonFailedGuestProgram, "The guest boots without the guest program, and needs qemu-guest-agent: "+
 			"%v. Run client-setup on the Nomad client", err)
@@ -37,9 +39,8 @@ func (v *VM) makeProgramDisk() error {
 	return err
 }
 
-// programArchive returns a tar archive with the guest program that lies beside the agent.
-func (v *VM) programArchive() ([]byte, error) {
-	dir := v.programDir
+// programArchive returns a tar archive with the guest program that lies in dir, or else beside the agent.
+func programArchive(dir string) ([]byte, error) {
 	if dir == "" {
 		self, err := os.Executable()
 		if err != nil {

@@ -1,6 +1,10 @@
 package vm
 
 import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -8,8 +12,10 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -50,3 +56,35 @@ func TestResponseForKilledAgent(t *testing.T) {
 	succeed(t, err, dump.Close())
 	v.awaitGuest()
 }
+
+// qemu's own trace counts the connections to all its sockets, while metrics are read and a log is followed.
+func TestIdleVMGetsNoConnections(t *testing.T) {
+	t.Parallel()
+	const accepted = "qio_channel_socket_accept_complete"
+	v := newTestVM(t, t.TempDir())
+	v.command.exists.Store(true)
+	launch(t, v.dir, rootArgs+" -D trace -trace "+accepted+" -qmp unix:"+vmspec.QMPMonitor+asServer+
+		" -device virtio-balloon-pci,id=balloon -drive if=none,format=raw,file="+guestapi.Disk+
+		" -chardev socket,id=guest,path="+guestapi.Socket+asServer)
+	succeed(t, v.Prepare(t.Context(), suspendsIn(v.claim)))
+	v.manage()
+	v.awaitGuest()
+	connections := func() int {
+		trace, err := os.ReadFile(v.path("trace"))
+		succeed(t, err)
+		return bytes.Count(trace, []byte(accepted))
+	}
+	const want = 3 // the start, the monitor, and the port of the guest program
+	waitUntil(t, "the agent has connected", func() bool { return connections() >= want })
+	for end := time.Now().Add(*idleTime); time.Now().Before(end); {
+		// It waits for the guest's statistics, which can reach its limit on a busy machine.
+		if _, _, err := v.Inspect(t.Context()); err != nil && !errors.Is(err, context.DeadlineExceeded) || !v.Running() {
+			t.Fatalf("the VM does not run: %v", err)
+		}
+	}
+	if got := connections(); got != want {
+		t.Errorf("qemu has accepted %d connections, want %d", got, want)
+	}
+}
+
+var idleTime = flag.Duration("idle", 5*time.Second, "how long TestIdleVMGetsNoConnections watches")

@@ -14,6 +14,8 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits/yamlsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -141,8 +143,8 @@ func validateCloudInit(name string, data []byte) error {
 const reasonOtherUserData = "UnknownUserData"
 
 // reportUserData records an event if cloud-init would ignore the user-data. The VM starts in any case.
-func (v *VM) reportUserData() {
-	disk, err := os.Open(v.path(vmspec.SeedDisk))
+func reportUserData(dir diskfile.Dir, events machine.Events) {
+	disk, err := os.Open(dir.Path(vmspec.SeedDisk))
 	if err != nil {
 		return
 	}
@@ -153,7 +155,7 @@ func (v *VM) reportUserData() {
 	}
 	data, err := iso.ReadFile("user-data")
 	if line, other := userDataHeader(data); err == nil && line != "" && !other && !strings.HasPrefix(line, cloudConfig) {
-		v.events.Note(reasonOtherUserData, "The user-data has no format of cloud-init, and the guest gets it unchanged. "+
+		events.Note(reasonOtherUserData, "The user-data has no format of cloud-init, and the guest gets it unchanged. "+
 			"If it is for cloud-init, begin it with the line %s", cloudConfig)
 	}
 }

@@ -127,7 +127,7 @@ func TestUserDataOfOtherSystems(t *testing.T) {
 		v := newTestVM(t, t.TempDir())
 		disk := v.path(vmspec.SeedDisk)
 		succeed(t, write(t, agentapi.Entry{Disk: disk, Label: "cidata"}, file("user-data", data), agentapi.Entry{End: true}))
-		v.reportUserData()
+		reportUserData(v.files(), v.VM.events)
 		if got := onDisk(t, disk, "user-data"); got != data || len(v.events) > 0 != other {
 			t.Errorf("%q: got %q and %d events", data, got, len(v.events))
 		}

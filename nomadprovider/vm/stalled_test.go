@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 )
 
 var (
@@ -62,7 +63,7 @@ func TestButtonIsRepeated(t *testing.T) {
 func TestSleepingGuestIsWoken(t *testing.T) {
 	t.Parallel()
 	v := newTestVM(t, t.TempDir())
-	launch(t, v.dir, qmpArgs+bootDisk(t, v.path("disk"), isUp, sleeps, halts))
+	launch(t, v.dir, qemuargs.Control+bootDisk(t, v.path("disk"), isUp, sleeps, halts))
 	v.manage()
 	// Without a vector for the wakeup, the BIOS boots again.
 	waitUntil(t, "the guest wakes up", func() bool { data, _ := os.ReadFile(v.path("console")); return len(data) > 1 })

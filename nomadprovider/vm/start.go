@@ -115,7 +115,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	defer func() {
 		if ctx.Err() == nil && !v.Running() {
 			v.endLog()
-			v.stopTPM()
+			v.tpm.stop()
 			if _, err := v.findQemu(); errors.Is(err, qemuproc.ErrNotFound) || v.socketID() != id {
 				v.limits.Remove(ctx)
 			}
@@ -131,7 +131,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	case err != nil:
 		return err
 	case started || qemu.Jailed: // an earlier agent has started it, possibly one of an earlier release
-		if err := errors.Join(v.adoptClaims(qemu), v.files().CheckOverlays(qemu)); err != nil {
+		if err := errors.Join(v.claims().adopt(qemu), v.files().CheckOverlays(qemu)); err != nil {
 			v.log.Warn("taking over disks of running VM failed", "error", err)
 		}
 	default:
@@ -141,7 +141,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 	}
 	if !started {
 		v.startLog()
-		v.reportUserData()
+		reportUserData(v.files(), v.events)
 	}
 	conn, err := monitor.Dial(ctx, v.path(vmspec.Start))
 	if err != nil {
@@ -152,8 +152,9 @@ func (v *VM) run(ctx context.Context, id string) error {
 	defer ended()
 	go func() { defer ended(); awaitExit(running, conn) }()
 	p := v.newProcess(running, qemu)
-	if run.Started.IsZero() { // only a pod that has not run can get another job
-		if run.MachineType = v.otherMachineType(p); ctx.Err() != nil {
+	// Only a pod that has not run can get another job.
+	if m, err := v.machine(); err == nil && suspends(m) && run.Started.IsZero() {
+		if run.MachineType = p.memory.OtherMachineType(m.Root.Suspend); ctx.Err() != nil {
 			return ctx.Err()
 		} else if run.MachineType != "" {
 			if err := v.record.Dir.Write(v.record.Name, run); err != nil {

@@ -30,7 +30,8 @@ func withRoot(base string) vmspec.Machine {
 
 // A root disk is a valid qcow2 file with the content of its image, which it does not need afterwards.
 func TestRootDiskFromImage(t *testing.T) {
-	for _, size := range []int64{512, diskfile.ClusterSize, 3*diskfile.ClusterSize + 512, 512 * mebibyte, 512*mebibyte + 1024} {
+	const clusterSize = diskfile.ClusterSize
+	for _, size := range []int64{512, clusterSize, 3*clusterSize + 512, 512 * mebibyte, 512*mebibyte + 1024} {
 		raw := filepath.Join(t.TempDir(), "raw")
 		f, err := os.Create(raw)
 		if err != nil {
@@ -101,24 +102,5 @@ func TestMissingSwtpm(t *testing.T) {
 	const want = "install the package swtpm"
 	if err := v.Prepare(t.Context(), vmspec.Machine{TPMUser: 1000}); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got error %v, want %q", err, want)
-	}
-}
-
-func TestFingerprint(t *testing.T) {
-	then := fingerprint{Qemu: "7.2.22", Machine: "m", Devices: "a", Guest: "b", Disks: map[string]string{"root": "1 2"}}
-	if err := then.compare(then); err != nil {
-		t.Error(err)
-	}
-	for want, change := range map[string]func(*fingerprint){
-		"machine type":  func(f *fingerprint) { f.Qemu, f.Machine = "10.0.2", "n" },
-		"other devices": func(f *fingerprint) { f.Devices = "c" },
-		"other mounts":  func(f *fingerprint) { f.Guest = "c" },
-		"disk":          func(f *fingerprint) { f.Disks = map[string]string{"root": "1 3"} },
-	} {
-		now := then
-		change(&now)
-		if err := then.compare(now); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got error %v, want %q", err, want)
-		}
 	}
 }

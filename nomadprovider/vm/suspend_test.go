@@ -2,22 +2,16 @@ package vm
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
-
-// addedArgs are arguments of the second definition.
-const addedArgs = " -device " + vmdefinition.RandomSource + " -device virtio-serial-pci,id=more"
 
 func runSuspending(t *testing.T, claim, args string) *testVM {
 	t.Helper()
@@ -87,37 +81,6 @@ func TestFailedSave(t *testing.T) {
 	succeed(t, diskfile.CheckQcow2(outside))
 }
 
-// The fingerprint of a released definition never changes.
-func TestFingerprintOfDefinitions(t *testing.T) {
-	want := map[int]string{
-		1: `{"definition":1,"qemu":"","devices":"487ee2c20d8202f69fb5b0b70d753d63b75259d805ff3690048e54303cba65b5",` +
-			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
-			`"local/vol-a.img":"262144 7"}}`,
-		2: `{"definition":2,"qemu":"","devices":"87a1c75a405e0eb837f05893fbaff4c6c8a131d3eadfaede7e083d403f5a28b3",` +
-			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
-			`"local/vol-a.img":"262144 7"}}`,
-	}
-	v := newTestVM(t, t.TempDir())
-	for _, file := range []string{vmspec.RootDisk, vmspec.MemoryDisk, vmspec.FirmwareVars, diskfile.DataDisk} {
-		succeed(t, os.Chtimes(writeOverlay(t, v.path(file), "", ""), time.Time{}, time.Unix(0, 7)))
-	}
-	succeed(t, os.Symlink(v.path(diskfile.DataDisk), v.path("local/vol-a.img")))
-	qemu := qemuproc.Parse(strings.Fields("qemu -name a -netdev user -monitor " + v.path("qm.sock") +
-		qcow2Drive + vmspec.RootDisk + memoryArgs + varsArgs + claimArgs + vmdefinition.OpenOnce + addedArgs +
-		" -uuid a -global b"))
-	for version := vmdefinition.First; version <= vmdefinition.Latest; version++ {
-		f, err := v.describe(qemu, &vmspec.Suspend{Definition: version, Guest: "a"})
-		if got, _ := json.Marshal(f); string(got) != want[version] || err != nil {
-			t.Errorf("definition %d: got %s and error %v, want %s", version, got, err, want[version])
-		}
-		later := f
-		later.Definition++
-		if later.compare(f) == nil {
-			t.Errorf("the memory of a later definition fits definition %d", version)
-		}
-	}
-}
-
 // A memory fits the machine of a later definition, and a client with other firmware options.
 func TestResumeInLaterDefinition(t *testing.T) {
 	const (
@@ -132,11 +95,11 @@ func TestResumeInLaterDefinition(t *testing.T) {
 			args, want string
 		}{
 			{1, first, ""},
-			{2, first + addedArgs + uuid + " -global " + power + ".disable_s3=1", reasonResumed},
-			{2, first + addedArgs + filler + filler, reasonResumed},
-			{2, first + addedArgs + " -device pvpanic", "other devices"},
+			{2, first + qemuargs.Added + uuid + " -global " + power + ".disable_s3=1", reasonResumed},
+			{2, first + qemuargs.Added + filler + filler, reasonResumed},
+			{2, first + qemuargs.Added + " -device pvpanic", "other devices"},
 			{1, first, "the machine had version 2"},
-			{2, first + " -device pvpanic" + addedArgs, "other devices"},
+			{2, first + " -device pvpanic" + qemuargs.Added, "other devices"},
 		} {
 			t.Run(fmt.Sprint(machine, i), func(t *testing.T) {
 				v, m := newTestVM(t, claim), suspendsIn(claim)

@@ -13,14 +13,24 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/procfs"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/confine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/swtpmprofile"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
+
+// A tpm is the swtpm of a VM.
+type tpm struct {
+	dir    diskfile.Dir
+	events machine.Events
+	log    hclog.Logger
+}
 
 func findSwtpm() (string, error) {
 	path, err := exec.LookPath("swtpm")
@@ -30,9 +40,9 @@ func findSwtpm() (string, error) {
 	return path, nil
 }
 
-// startTPM starts swtpm for a qemu that waits. swtpm is confined, and ends with qemu. It outlives the agent,
+// start starts swtpm for a qemu that waits. swtpm is confined, and ends with qemu. It outlives the agent,
 // because it joins the cgroups of qemu.
-func (v *VM) startTPM(qemu int, user uint32) error {
+func (t tpm) start(qemu int, user uint32) error {
 	if user == 0 {
 		return errors.New("annotation nomad-kubelet.io/vm-tpm has changed: restore it, or delete the pod")
 	}
@@ -40,13 +50,13 @@ func (v *VM) startTPM(qemu int, user uint32) error {
 	if err != nil {
 		return err
 	}
-	v.stopTPM()
-	state, err := v.openTPMState(int(user))
+	t.stop()
+	state, err := t.openState(int(user))
 	if err != nil {
 		return fmt.Errorf("the state of the TPM: %w", err)
 	}
 	defer state.Close()
-	l, _, err := replaceSocket(v.path(vmspec.TPM))
+	l, _, err := replaceSocket(t.dir.Path(vmspec.TPM))
 	if err != nil {
 		return err
 	}
@@ -59,14 +69,14 @@ func (v *VM) startTPM(qemu int, user uint32) error {
 	cmd := exec.Command(program, "socket", "--tpm2", "--terminate",
 		"--ctrl", "type=unixio,fd=3", "--tpmstate", "dir="+confine.Dir+",mode=0600")
 	cmd.ExtraFiles = []*os.File{socket}
-	output := &tpmOutput{report: v.reportTPM}
+	output := &tpmOutput{report: t.report}
 	cmd.Stderr = output
 	if err := confine.Start(cmd, user, state, swtpmprofile.Name); err != nil {
 		return fmt.Errorf("start swtpm: %w", err)
 	}
 	go func() {
 		if err := cmd.Wait(); err != nil {
-			v.log.Warn("swtpm failed", "error", err)
+			t.log.Warn("swtpm failed", "error", err)
 			if cmd.ProcessState.Exited() { // a signal also ends the swtpm of a VM that is killed
 				fmt.Fprintln(output, err)
 			}
@@ -102,14 +112,14 @@ func (o *tpmOutput) Write(data []byte) (int, error) {
 	return len(data), nil
 }
 
-func (v *VM) reportTPM(line string) {
-	v.events.Warn(reasonFailedTPM, "swtpm reports %q. If AppArmor denies it access, run nomad-kubelet client-setup "+
+func (t tpm) report(line string) {
+	t.events.Warn(reasonFailedTPM, "swtpm reports %q. If AppArmor denies it access, run nomad-kubelet client-setup "+
 		"on the Nomad client", line)
 }
 
-// stopTPM ends a swtpm to which no qemu has connected.
-func (v *VM) stopTPM() {
-	conn, err := net.Dial("unix", v.path(vmspec.TPM))
+// stop ends a swtpm to which no qemu has connected.
+func (t tpm) stop() {
+	conn, err := net.Dial("unix", t.dir.Path(vmspec.TPM))
 	if err != nil {
 		return
 	}
@@ -122,10 +132,10 @@ func (v *VM) stopTPM() {
 	}
 }
 
-// openTPMState opens the directory of swtpm, and gives it to the user. A restored volume may have another owner.
-func (v *VM) openTPMState(user int) (*os.File, error) {
+// openState opens the directory of swtpm, and gives it to the user. A restored volume may have another owner.
+func (t tpm) openState(user int) (*os.File, error) {
 	var state *safedir.Dir
-	err := safefile.WithEntry(v.path(vmspec.TPMState), func(d *safedir.Dir, name string) (err error) {
+	err := safefile.WithEntry(t.dir.Path(vmspec.TPMState), func(d *safedir.Dir, name string) (err error) {
 		if err = d.Mkdir(name, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
 			state, err = d.Sub(name)
 		}

@@ -44,6 +44,7 @@ type VM struct {
 	ended   chan struct{}
 	command commandState
 	limits  machine.Limits
+	tpm     tpm
 
 	// claimSizes maps the path of a mounted claim's disk to the claim's capacity in bytes.
 	claimSizes sync.Map
@@ -82,6 +83,7 @@ func newVM(dir, memory string, record Record, log hclog.Logger) *VM {
 		changed: make(chan struct{}, 1),
 		ended:   make(chan struct{}, 1), events: record.Event,
 		limits: machine.Limits{Dir: diskfile.Dir(dir), Cgroup: record.Cgroup, Log: log},
+		tpm:    tpm{diskfile.Dir(dir), record.Event, log},
 	}
 }
 
@@ -121,7 +123,7 @@ func (v *VM) Running() bool {
 // Changed must be called when the files for the guest have changed.
 func (v *VM) Changed() {
 	if p := v.process.Load(); p != nil {
-		p.disks.poke()
+		p.disks.Changed()
 	}
 	select {
 	case v.changed <- struct{}{}:
@@ -143,7 +145,7 @@ func (v *VM) Kill(ctx context.Context) error {
 		return err
 	}
 	if p := v.process.Load(); p != nil && p.Suspending() {
-		return v.killSaving(p)
+		return p.memory.Abort()
 	}
 	v.command.kill.Store(v.socketID())
 	asking, cancel := context.WithTimeout(ctx, monitorPatience)

@@ -3,9 +3,10 @@ package vm
 import (
 	"bytes"
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
@@ -124,19 +126,24 @@ func (v *linuxVM) awaitConsole(line string) {
 	})
 }
 
+// firstWrite is a writer that gets a value.
+type firstWrite chan struct{}
+
+func (w firstWrite) Write(p []byte) (int, error) {
+	if len(w) == 0 {
+		w <- struct{}{}
+	}
+	return len(p), nil
+}
+
 // flood keeps both directions of the port full, and returns a function that waits for the exit code.
 func (v *linuxVM) flood() (code func() int) {
 	zeros, err := os.Open("/dev/zero")
 	succeed(v.t, err)
-	flows, ended := make(chan struct{}, 1), make(chan int, 1)
+	flows, ended := make(firstWrite, 1), make(chan int, 1)
 	go func(v *VM, ctx context.Context) {
 		defer zeros.Close()
-		code, _ := v.Exec(ctx, []string{"cat"}, zeros, onWrite(func() {
-			select {
-			case flows <- struct{}{}:
-			default:
-			}
-		}), io.Discard)
+		code, _ := v.Exec(ctx, []string{"cat"}, zeros, flows, io.Discard)
 		ended <- code
 	}(v.VM, v.t.Context())
 	waitUntil(v.t, "output", func() bool { return len(flows) > 0 })
@@ -166,17 +173,18 @@ func TestGuestProgram(t *testing.T) {
 	build.Stderr = t.Output()
 	succeed(t, build.Run())
 	v := bootLinux(t, t.TempDir(), programs)
-	v.awaitEvent(reasonGuestProgram + ":")
+	v.awaitEvent("GuestProgram:")
 	v.await("test -e /tmp/begun")
 	v.want("rm /etc/agent; killall -q qemu-ga; stty -a </dev/ttyS1 2>&1 | grep -o -e -cstopb", "-cstopb\n")
 
 	t.Log("a freeze ends on request, and after its limit")
-	thaw, err := v.freezeGuest(t.Context(), time.Hour)
+	thaw, err := v.takenOver(t.Context()).guest.Freeze(t.Context(), time.Hour)
 	succeed(t, err)
 	v.want("("+writes+") >/dev/null 2>&1 & sleep 1; ls /data", "")
 	succeed(t, thaw())
 	v.await("test -e /data/file")
-	if thaw, err = v.freezeGuest(t.Context(), 2*time.Second); err == nil { // on a slow machine, it can lapse before
+	thaw, err = v.takenOver(t.Context()).guest.Freeze(t.Context(), 2*time.Second)
+	if err == nil { // on a slow machine, it can lapse before
 		v.want(writes, "")
 		err = thaw()
 	}
@@ -189,7 +197,7 @@ func TestGuestProgram(t *testing.T) {
 		"the program crashes": func() { v.sh("kill -9 $PPID") },
 	} {
 		t.Log(name)
-		thaw, err := v.freezeGuest(t.Context(), time.Hour)
+		thaw, err := v.takenOver(t.Context()).guest.Freeze(t.Context(), time.Hour)
 		succeed(t, err)
 		code := v.flood()
 		end()
@@ -203,7 +211,8 @@ func TestGuestProgram(t *testing.T) {
 	t.Log("a command waits for the next program, as during a reboot")
 	v.want("(sleep 1; kill -STOP $PPID; echo stopped >/dev/console; sleep 1; kill -9 $PPID) >/dev/null 2>&1 &", "")
 	v.awaitConsole("stopped")
-	if got := v.sh("echo ran"); got != "ran\n" && !strings.Contains(got, errNoResponse.Error()) { // on a slow machine
+	got := v.sh("echo ran")
+	if got != "ran\n" && !strings.Contains(got, guest.ErrNoResponse.Error()) { // on a slow machine
 		t.Errorf("got %q", got)
 	}
 	v.await("true")
@@ -240,18 +249,21 @@ func TestWithoutGuestProgram(t *testing.T) {
 	v := bootLinux(t, t.TempDir(), t.TempDir())
 	v.wantEvent(shipped.Guest + " is missing. Run client-setup")
 	v.await("test -e /tmp/begun")
-	v.wantEvent(reasonGuestAgent)
-	if _, err := v.ExecInTerminal(t.Context(), []string{"tty"}, nil, io.Discard, nil); !errors.Is(err, errNoTerminal) {
+	v.wantEvent("GuestAgent")
+	_, err := v.ExecInTerminal(t.Context(), []string{"tty"}, nil, io.Discard, nil)
+	if !strings.Contains(fmt.Sprint(err), "a terminal needs the guest program") {
 		t.Errorf("got error %v for a terminal", err)
 	}
 
 	t.Log("a frozen guest agent refuses commands, like that of Rocky Linux")
-	thaw, err := v.freezeGuest(t.Context(), time.Hour)
+	thaw, err := v.takenOver(t.Context()).guest.Freeze(t.Context(), time.Hour)
 	succeed(t, err)
 	succeed(t, thaw())
 	v.want(writes, "")
-	succeed(t, os.WriteFile(v.guestAgent().frozenMark(), nil, 0o600), // as an agent that is then killed
-		v.guestAgent().call(t.Context(), "guest-fsfreeze-freeze", map[string]any{}, new(int)))
+	killed, err := net.Dial("unix", v.path(vmspec.GuestAgent)) // as an agent that is then killed
+	succeed(t, err, os.WriteFile(v.path(vmspec.GuestAgent+".frozen"), nil, 0o600))
+	_, err = fmt.Fprintln(killed, `{"execute":"guest-fsfreeze-freeze"}`)
+	succeed(t, err, json.NewDecoder(killed).Decode(new(any)), killed.Close())
 	_, refused := v.Probe(t.Context(), []string{"id"}, io.Discard)
 	if code, err := v.Probe(t.Context(), []string{"true"}, io.Discard); code != 0 || err != nil || refused == nil {
 		t.Errorf("got exit code %d and error %v for vm-ready, and error %v for another probe", code, err, refused)

@@ -5,7 +5,7 @@ set -eu
 
 # An area has the lines that match its expression, in any case. The area pods has those that match none.
 areas='
-vm      /vm|_vm|vm(moves|$)|virtualmachine|guest|qemu|vnc|runtimesagree
+vm      /vm|client/machine|_vm|vm(moves|$)|virtualmachine|guest|qemu|vnc|runtimesagree
 storage storage|volume|claim|csi|/mount
 network netbridge|network|/polic|nft|dns|xtables|kubeproxy|kubemirror|reconnect
 burst   burst|autoscale

@@ -56,7 +56,8 @@ func (dir Dir) CheckDrives(qemu *qemuproc.Process) error {
 	}), dir.checkCDs(qemu))
 }
 
-// CheckOpened is [Dir.CheckDrives] for a qemu that has opened its drives, possibly under an agent that skipped the check.
+// CheckOpened is [Dir.CheckDrives] for a qemu that has opened its drives, possibly under an agent that skipped the
+// check.
 func (dir Dir) CheckOpened(qemu *qemuproc.Process) error {
 	return errors.Join(dir.CheckDrives(qemu), dir.ForClaimFiles(qemu, func(path string, _ qemuproc.Drive) error {
 		info, err := safefile.Stat(path)

@@ -43,8 +43,8 @@ type qcowHeader struct {
 	RefcountOrder, HeaderLength         uint32
 }
 
-// MakeOverlay creates a qcow2 disk, unless it exists. The disk stores only the differences to its image. Without an image,
-// the disk is empty.
+// MakeOverlay creates a qcow2 disk, unless it exists. The disk stores only the differences to its image. Without an
+// image, the disk is empty.
 func MakeOverlay(e agentapi.Entry) error {
 	if _, err := os.Lstat(e.Disk); err == nil {
 		return nil

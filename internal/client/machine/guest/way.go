@@ -1,4 +1,4 @@
-package vm
+package guest
 
 import (
 	"cmp"
@@ -12,44 +12,43 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// A way leads into a guest: through our guest program ([programWay]), or through qemu-guest-agent ([agent]).
-type way interface {
-	// run runs a command, and returns its exit code. A [guestconn.Refusal] means that it could not start.
-	run(ctx context.Context, c guestProcess) (int, error)
-	// freeze implements [VM.freezeGuest], and grow [VM.growFileSystem].
+// A Way leads into a guest: through our guest program ([programWay]), or through qemu-guest-agent ([Agent]).
+type Way interface {
+	// Run runs a command, and returns its exit code. A [guestconn.Refusal] means that it could not start.
+	Run(ctx context.Context, c Process) (int, error)
+	// freeze implements [Guest.Freeze], and grow [Guest.GrowFileSystem].
 	freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error)
 	grow(ctx context.Context, serial string, bytes int64) error
 }
 
-// A wayFinder is [VM.way].
-type wayFinder func(context.Context) (way, error)
+// A Finder is [Guest.Find].
+type Finder func(context.Context) (Way, error)
 
-// guestProcess is a command for a guest.
-type guestProcess struct {
-	// Without env, the command has the environment of the guest program or the guest agent.
-	argv, env []string
+// Process is a command for a guest.
+type Process struct {
+	// Without Env, the command has the environment of the guest program or the guest agent.
+	Argv, Env []string
 	guestconn.Streams
-	terminal bool
-	// hangUp is the signal for the command if its context ends. qemu-guest-agent always kills it.
-	hangUp int
+	Terminal bool
+	// HangUp is the signal for the command if its context ends. qemu-guest-agent always kills it.
+	HangUp int
 }
 
 // The reasons of the events about the way.
 const (
-	reasonGuestProgram       = "GuestProgram"
-	reasonGuestAgent         = "GuestAgent"
-	reasonFailedGuestProgram = "FailedGuestProgram"
+	reasonGuestProgram = "GuestProgram"
+	reasonGuestAgent   = "GuestAgent"
 )
 
-var errNoResponse = errors.New("the guest does not respond: it is still booting, or it runs neither the guest " +
+// ErrNoResponse means that no way into the guest has answered in time.
+var ErrNoResponse = errors.New("the guest does not respond: it is still booting, or it runs neither the guest " +
 	"program, which cloud-init starts in Linux, nor qemu-guest-agent")
 
-// way returns a way into the guest that has just answered. Only this function chooses one. The guest program comes
-// first. It returns errNoResponse if nothing answers in time.
-func (v *VM) way(ctx context.Context) (way, error) {
-	p := v.takenOver(ctx)
+// Find returns a way into the guest that has just answered. Only this function chooses one. The guest program comes
+// first. It returns ErrNoResponse if nothing answers in time.
+func (g *Guest) Find(ctx context.Context) (Way, error) {
 	for {
-		session, changed, err := p.program().await(ctx)
+		session, changed, err := g.link.await(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -77,13 +76,13 @@ func (v *VM) way(ctx context.Context) (way, error) {
 			case <-asking.Done():
 			}
 		}()
-		a := v.guestAgent()
+		a := g.agent
 		err = a.ping(asking)
 		interrupted := asking.Err() != nil
 		cancel()
 		switch {
 		case err == nil:
-			v.announceGuestAgent(p)
+			g.announceGuestAgent()
 			return a, nil
 		case !interrupted:
 			return nil, err
@@ -94,31 +93,31 @@ func (v *VM) way(ctx context.Context) (way, error) {
 }
 
 func pingProgram(ctx context.Context, session *guestconn.Conn) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, responseTimeout, errNoResponse)
+	ctx, cancel := context.WithTimeoutCause(ctx, responseTimeout, ErrNoResponse)
 	defer cancel()
 	return session.Ping(ctx)
 }
 
 // announceGuestAgent records an event, once for each qemu process.
-func (v *VM) announceGuestAgent(p *process) {
-	if p == nil || p.usesGuestAgent.Swap(true) {
+func (g *Guest) announceGuestAgent() {
+	if g.usesAgent.Swap(true) {
 		return
 	}
 	reason := "the guest program does not run in this guest"
-	if p.program() == nil {
+	if g.link == nil {
 		reason = "this VM has the first definition of the machine, without the guest program"
 	}
-	v.events.Note(reasonGuestAgent,
+	g.machine.Events.Note(reasonGuestAgent,
 		"Using qemu-guest-agent, because %s. So exec has no terminal, and limits its input and output", reason)
 }
 
-// checkPorts returns an error at once if the guest has opened no way. Call it before [VM.way] in an operation,
+// CheckPorts returns an error at once if the guest has opened no way. Call it before [Guest.Find] in an operation,
 // because the way can depend on qemu's answer.
-func (v *VM) checkPorts(ctx context.Context, p *process) error {
-	if session, _, _ := p.program().state(); session != nil {
+func (g *Guest) CheckPorts(ctx context.Context) error {
+	if session, _, _ := g.link.state(); session != nil {
 		return nil
 	}
-	program, guestAgent, err := openPorts(ctx, p)
+	program, guestAgent, err := g.openPorts(ctx)
 	if err == nil && !program && !guestAgent {
 		return errNoPorts
 	}
@@ -126,23 +125,23 @@ func (v *VM) checkPorts(ctx context.Context, p *process) error {
 }
 
 // openPorts asks qemu which ports the guest has opened, and tells the link.
-func openPorts(ctx context.Context, p *process) (program, guestAgent bool, err error) {
-	ports, err := p.Monitor.Ports(ctx)
+func (g *Guest) openPorts(ctx context.Context) (program, guestAgent bool, err error) {
+	ports, err := g.machine.Monitor.Ports(ctx)
 	if err != nil {
 		return false, false, err
 	}
 	program = ports.IsOpen(guestapi.Socket)
-	p.program().setAbsent(!program)
+	g.link.setAbsent(!program)
 	return program, ports.IsOpen(vmspec.GuestAgent), nil
 }
 
 var errNoPorts = errors.New(
 	"no guest agent runs, and no guest program: install cloud-init or qemu-guest-agent in the VM")
 
-// freezeGuest syncs and then freezes the guest's file systems. After an error, nothing is frozen. Otherwise, call thaw.
+// Freeze syncs and then freezes the guest's file systems. After an error, nothing is frozen. Otherwise, call thaw.
 // The guest is also thawed after the limit, at the end of ctx, and if the agent ends. thaw then returns an error.
-func (v *VM) freezeGuest(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
-	w, err := v.way(ctx)
+func (g *Guest) Freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
+	w, err := g.Find(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -153,9 +152,9 @@ func (v *VM) freezeGuest(ctx context.Context, limit time.Duration) (thaw func() 
 // goes on, so a later try succeeds.
 var growPatience = time.Minute
 
-// growFileSystem grows the file system of a mounted volume, after its disk has got the given size.
-func (v *VM) growFileSystem(ctx context.Context, serial string, bytes int64) error {
-	w, err := v.way(ctx)
+// GrowFileSystem grows the file system of a mounted volume, after its disk has got the given size.
+func (g *Guest) GrowFileSystem(ctx context.Context, serial string, bytes int64) error {
+	w, err := g.Find(ctx)
 	if err != nil {
 		return err
 	}

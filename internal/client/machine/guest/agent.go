@@ -1,4 +1,4 @@
-package vm
+package guest
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 )
@@ -26,7 +27,7 @@ import (
 func guestCommand(
 	ctx context.Context, socket string, argv, env []string, in []byte, out, errOut io.Writer,
 ) (int, error) {
-	a := agent{socket: socket}
+	a := Agent{Socket: socket}
 	pid, err := a.exec(ctx, argv, env, in)
 	if err != nil {
 		return 0, err
@@ -52,7 +53,7 @@ func guestCommand(
 }
 
 // exec starts a command and returns its process ID in the guest.
-func (a agent) exec(ctx context.Context, argv, env []string, in []byte) (pid int, err error) {
+func (a Agent) exec(ctx context.Context, argv, env []string, in []byte) (pid int, err error) {
 	request := map[string]any{"path": argv[0], "arg": argv[1:], "capture-output": true}
 	if len(in) > 0 {
 		request["input-data"] = in // encoding/json encodes it in base64, as the agent requires
@@ -104,8 +105,8 @@ func (s *execStatus) writeResult(out, errOut io.Writer) (code int, err error) {
 	return 0, errors.New("the guest agent did not report the command's exit code")
 }
 
-// agent is a client of the qemu guest agent, which runs inside a VM.
-type agent struct{ socket string }
+// Agent is a client of the qemu guest agent, which runs inside a VM.
+type Agent struct{ Socket string }
 
 const (
 	// responseTimeout is the base timeout of a request to the guest agent. Large requests get extra time; see minRate.
@@ -114,14 +115,14 @@ const (
 	minRate = 256 << 10
 )
 
-// ping returns errNoResponse if the guest agent does not respond. It works even if commands are turned off.
-func (a agent) ping(ctx context.Context) error {
+// ping returns ErrNoResponse if the guest agent does not respond. It works even if commands are turned off.
+func (a Agent) ping(ctx context.Context) error {
 	return a.call(ctx, "guest-ping", map[string]any{}, &struct{}{})
 }
 
 // call connects, sends one request, reads the response, and disconnects. A permanent connection would block other
 // callers, because qemu accepts only one connection at a time.
-func (a agent) call(ctx context.Context, command string, arguments, result any) error {
+func (a Agent) call(ctx context.Context, command string, arguments, result any) error {
 	lock, err := a.lock(ctx)
 	if err != nil {
 		return err
@@ -131,16 +132,16 @@ func (a agent) call(ctx context.Context, command string, arguments, result any) 
 }
 
 // lock makes all other callers wait until the result is closed.
-func (a agent) lock(ctx context.Context) (io.Closer, error) {
-	lock, err := exclusive(ctx, a.socket)
+func (a Agent) lock(ctx context.Context) (io.Closer, error) {
+	lock, err := filelock.Exclusive(ctx, a.Socket+".lock")
 	if err != nil {
 		return nil, fmt.Errorf("lock the guest agent's socket: %w", err)
 	}
 	return lock, nil
 }
 
-func (a agent) callLocked(ctx context.Context, command string, arguments, result any) error {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", a.socket)
+func (a Agent) callLocked(ctx context.Context, command string, arguments, result any) error {
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", a.Socket)
 	if err != nil {
 		return fmt.Errorf("connect to the guest agent's socket: %w", err)
 	}
@@ -239,10 +240,10 @@ func receive(r *bufio.Reader, result any) error {
 	return nil
 }
 
-// connectionError returns errNoResponse for a timeout or a closed connection, and other errors unchanged.
+// connectionError returns ErrNoResponse for a timeout or a closed connection, and other errors unchanged.
 func connectionError(err error) error {
 	if isTimeout(err) || errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
-		return errNoResponse
+		return ErrNoResponse
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package vm
+package savedmemory
 
 import (
 	"fmt"
@@ -55,7 +55,7 @@ func respell(args []string, from, to qemuVersion) []string {
 	return args
 }
 
-// withoutSavedType removes the option that a job has only because of its saved memory; see [VM.otherMachineType].
+// withoutSavedType removes the option that a job has only because of its saved memory; see [Memory.OtherMachineType].
 func withoutSavedType(args []string) []string {
 	for i := 1; i < len(args)-1; i++ {
 		if _, versioned := vmdefinition.ParseMachineType(args[i+1]); versioned && args[i] == "-machine" {

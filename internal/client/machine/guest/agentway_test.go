@@ -1,4 +1,4 @@
-package vm
+package guest
 
 import (
 	"bufio"
@@ -14,13 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 )
 
 // A freezingAgent stands in for qemu-guest-agent, which would freeze this machine. Only its command sync ends.
 type freezingAgent struct {
-	agent
+	Agent
 	listener *net.UnixListener
 	frozen   atomic.Bool
 }
@@ -30,7 +32,7 @@ func newFreezingAgent(t *testing.T, socket string) *freezingAgent {
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
 	succeed(t, err)
 	t.Cleanup(func() { l.Close() })
-	return &freezingAgent{agent: agent{socket: socket}, listener: l}
+	return &freezingAgent{Agent: Agent{Socket: socket}, listener: l}
 }
 
 func (a *freezingAgent) serve() {
@@ -72,7 +74,7 @@ func TestCommandOutlastsFreeze(t *testing.T) {
 	go a.serve()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { _, err := a.run(ctx, guestProcess{argv: []string{"sleep"}}); ended <- err }()
+	go func() { _, err := a.Run(ctx, Process{Argv: []string{"sleep"}}); ended <- err }()
 	thaw, err := a.freeze(t.Context(), time.Hour)
 	succeed(t, err)
 	time.Sleep(maxPoll)
@@ -106,7 +108,7 @@ func TestThawOutlastsStalledQemu(t *testing.T) {
 	raw, err := a.listener.SyscallConn()
 	succeed(t, err, os.WriteFile(a.frozenMark(), nil, 0o600))
 	succeed(t, raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 1) }), err)
-	for conn, err := net.Dial("unix", a.socket); err == nil; conn, err = net.Dial("unix", a.socket) {
+	for conn, err := net.Dial("unix", a.Socket); err == nil; conn, err = net.Dial("unix", a.Socket) {
 		conn.Close()
 	}
 	time.AfterFunc(200*time.Millisecond, a.serve)
@@ -119,11 +121,11 @@ func TestThawOutlastsStalledQemu(t *testing.T) {
 func TestGuestStallsGrowth(t *testing.T) {
 	defer func(old time.Duration) { growPatience = old }(growPatience)
 	growPatience = 100 * time.Millisecond
-	v := newTestVM(t, t.TempDir())
-	go newFreezingAgent(t, v.path(vmspec.GuestAgent)).serve()
+	g := New(machine.New(t.Context(), machine.Config{Process: &qemuproc.Process{}, Dir: diskfile.Dir(t.TempDir())}))
+	go newFreezingAgent(t, g.agent.Socket).serve()
 	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout)
 	defer cancel()
-	if err := v.growFileSystem(ctx, "a", mebibyte); err == nil || ctx.Err() != nil {
+	if err := g.GrowFileSystem(ctx, "a", 1<<20); err == nil || ctx.Err() != nil {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package vm
+package guest
 
 import (
 	"cmp"
@@ -19,22 +19,19 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
-	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// This file makes [agent] a [way].
+// This file makes [Agent] a [Way].
 
-func (v *VM) guestAgent() agent { return agent{socket: v.path(vmspec.GuestAgent)} }
-
-// find is a [wayFinder] that knows only the guest agent.
-func (a agent) find(ctx context.Context) (way, error) { return a, a.ping(ctx) }
+// Find is a [Finder] that knows only the guest agent.
+func (a Agent) Find(ctx context.Context) (Way, error) { return a, a.ping(ctx) }
 
 var errNoTerminal = errors.New("a terminal needs the guest program, but this VM uses qemu-guest-agent (see the pod's " +
 	"events): use kubectl exec without -t, kubectl attach -it for the VM's console, or ssh")
 
-// run reads all input before the command starts.
-func (a agent) run(ctx context.Context, c guestProcess) (int, error) {
-	if c.terminal {
+// Run reads all input before the command starts.
+func (a Agent) Run(ctx context.Context, c Process) (int, error) {
+	if c.Terminal {
 		return 0, errNoTerminal
 	}
 	var input []byte
@@ -48,7 +45,7 @@ func (a agent) run(ctx context.Context, c guestProcess) (int, error) {
 			return 0, fmt.Errorf("the command's input is too long: the guest agent accepts at most %d MiB", maxInput>>20)
 		}
 	}
-	return guestCommand(ctx, a.socket, c.argv, c.env, input, cmp.Or(c.Out, io.Discard), cmp.Or(c.Err, io.Discard))
+	return guestCommand(ctx, a.Socket, c.Argv, c.Env, input, cmp.Or(c.Out, io.Discard), cmp.Or(c.Err, io.Discard))
 }
 
 const (
@@ -88,16 +85,16 @@ func (h *heldInput) release() {
 }
 
 // frozenMark is the path of a file that exists while the guest agent may have frozen the guest. It does not thaw by
-// itself, so whoever finds the file must call [agent.thaw].
-func (a agent) frozenMark() string { return a.socket + ".frozen" }
+// itself, so whoever finds the file must call [Agent.thaw].
+func (a Agent) frozenMark() string { return a.Socket + ".frozen" }
 
 // freeze keeps the socket until its thaw. So nothing delays that, or thaws earlier. Commands wait meanwhile, because a
 // frozen guest agent refuses even to tell their status.
-func (a agent) freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
+func (a Agent) freeze(ctx context.Context, limit time.Duration) (thaw func() error, err error) {
 	// The freeze syncs, too, but holds up the guest meanwhile. Commands may be turned off.
-	syncing, cancel := context.WithTimeout(ctx, longestFlush)
+	syncing, cancel := context.WithTimeout(ctx, LongestFlush)
 	defer cancel()
-	_, _ = a.run(syncing, guestProcess{argv: []string{"sync"}})
+	_, _ = a.Run(syncing, Process{Argv: []string{"sync"}})
 	lock, err := a.lock(ctx)
 	if err != nil {
 		return nil, err
@@ -126,18 +123,18 @@ func (a agent) freeze(ctx context.Context, limit time.Duration) (thaw func() err
 	return thaw, nil
 }
 
-// awaitThaw repeats [agent.thaw] while the guest agent does not respond, or qemu takes no connection.
-func (a agent) awaitThaw(ctx context.Context) {
+// awaitThaw repeats [Agent.thaw] while the guest agent does not respond, or qemu takes no connection.
+func (a Agent) awaitThaw(ctx context.Context) {
 	for {
 		err := a.thaw(ctx)
-		if !errors.Is(err, errNoResponse) && !errors.Is(err, syscall.EAGAIN) || !timeutil.Sleep(ctx, retryPause) {
+		if !errors.Is(err, ErrNoResponse) && !errors.Is(err, syscall.EAGAIN) || !timeutil.Sleep(ctx, retryPause) {
 			return
 		}
 	}
 }
 
-// thaw thaws the guest if there is a [agent.frozenMark].
-func (a agent) thaw(ctx context.Context) error {
+// thaw thaws the guest if there is a [Agent.frozenMark].
+func (a Agent) thaw(ctx context.Context) error {
 	if !safefile.Exists(a.frozenMark()) {
 		return nil
 	}
@@ -149,7 +146,7 @@ func (a agent) thaw(ctx context.Context) error {
 	return a.thawLocked(ctx)
 }
 
-func (a agent) thawLocked(ctx context.Context) error {
+func (a Agent) thawLocked(ctx context.Context) error {
 	err := a.callLocked(ctx, "guest-fsfreeze-thaw", map[string]any{}, new(int))
 	if _, refused := errors.AsType[guestconn.Refusal](err); err != nil && !refused {
 		return err
@@ -162,14 +159,14 @@ const growScript = `for d in /sys/block/vd*; do [ "$(cat "$d/serial")" = "$1" ] 
 	`for try in 1 2 3 4 5; do [ "$(cat "$d/size")" -lt "$2" ] || exec resize2fs "/dev/${d##*/}"; sleep 1; done; done; ` +
 	`echo 'the guest has no such disk with the new size' >&2; exit 1`
 
-func (a agent) grow(ctx context.Context, serial string, bytes int64) error {
-	stderr := &head{limit: guestapi.MaxError}
-	code, err := a.run(ctx, guestProcess{
-		argv:    []string{"sh", "-c", growScript, "sh", serial, strconv.FormatInt(bytes/512, 10)},
+func (a Agent) grow(ctx context.Context, serial string, bytes int64) error {
+	stderr := &Head{Limit: guestapi.MaxError}
+	code, err := a.Run(ctx, Process{
+		Argv:    []string{"sh", "-c", growScript, "sh", serial, strconv.FormatInt(bytes/512, 10)},
 		Streams: guestconn.Streams{Err: stderr},
 	})
 	if err == nil && code != 0 {
-		return guestconn.NewRefusal(strings.TrimSpace(string(stderr.data)))
+		return guestconn.NewRefusal(strings.TrimSpace(string(stderr.Data)))
 	}
 	return err
 }

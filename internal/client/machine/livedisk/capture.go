@@ -1,4 +1,4 @@
-package vm
+package livedisk
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumetar"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -41,18 +42,15 @@ type capture struct {
 
 // Capture returns what the VM has in the directories of volumes, as it is at one moment. The data is in empty files
 // from create, which the caller must close. The guest runs meanwhile, and only its file systems are frozen briefly.
-func (v *VM) Capture(
+func (w *Disks) Capture(
 	ctx context.Context, volumes []string, create func() (*os.File, error),
 ) ([]volumetar.Overlay, volumeapi.Moment, error) {
 	c := &capture{create: create}
-	p := v.takenOver(ctx)
-	if p == nil {
-		return nil, c.Moment, errors.New("the VM does not run: wait for its start, or stop its pod")
-	} else if !p.Control {
+	if !w.machine.Control {
 		return nil, c.Moment, machine.ErrNoControl
 	}
-	all := v.claimDisks(p.Process)
-	var disks []claimDisk
+	all := w.all()
+	var disks []Disk
 	for _, volume := range volumes {
 		before := len(disks)
 		for _, d := range all {
@@ -66,8 +64,8 @@ func (v *VM) Capture(
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go p.disks.watchCopies(ctx, cancel)
-	done := v.withDisks(ctx, p, func(ctx context.Context) error { return v.capture(ctx, p, c, disks) })
+	go w.watchCopies(ctx, cancel)
+	done := w.operate(ctx, func(ctx context.Context) error { return w.capture(ctx, c, disks) })
 	var err error
 	select {
 	case err = <-done:
@@ -79,7 +77,7 @@ func (v *VM) Capture(
 		err = context.Cause(ctx)
 	}
 	if err != nil {
-		p.disks.poke()
+		w.Changed()
 		return nil, volumeapi.Moment{}, err
 	}
 	overlays := make([]volumetar.Overlay, len(volumes))
@@ -90,26 +88,26 @@ func (v *VM) Capture(
 }
 
 // watchCopies calls stalled if no copy moves for a while, until ctx ends.
-func (w *diskWork) watchCopies(ctx context.Context, stalled func(error)) {
-	for last := w.copied.Load(); timeutil.Sleep(ctx, stallInterval); last = w.copied.Load() {
-		if w.copied.Load() == last {
+func (w *Disks) watchCopies(ctx context.Context, stalled func(error)) {
+	for last := w.Copied.Load(); timeutil.Sleep(ctx, stallInterval); last = w.Copied.Load() {
+		if w.Copied.Load() == last {
 			stalled(fmt.Errorf("qemu has copied nothing for %s: try again, or stop the pod", stallInterval))
 		}
 	}
 }
 
-// capture needs [VM.withDisks].
-func (v *VM) capture(ctx context.Context, p *process, c *capture, disks []claimDisk) error {
-	err := v.begin(ctx, p, c, disks)
+// capture needs [Disks.operate].
+func (w *Disks) capture(ctx context.Context, c *capture, disks []Disk) error {
+	err := w.begin(ctx, c, disks)
 	for try := 1; try < captureTries && errors.Is(err, errFirmwareChanged); try++ {
-		if err = errors.Join(v.dropCopies(p.Context(), p), c.discard()); err == nil {
-			err = v.begin(ctx, p, c, disks)
+		if err = errors.Join(w.DropCopies(w.machine.Context()), c.discard()); err == nil {
+			err = w.begin(ctx, c, disks)
 		}
 	}
 	if err == nil {
-		err = v.awaitCopies(ctx, p, len(disks))
+		err = w.awaitCopies(ctx, len(disks))
 	}
-	if dropped := v.dropCopies(p.Context(), p); err == nil { // qemu writes its last tables when it closes a file
+	if dropped := w.DropCopies(w.machine.Context()); err == nil { // qemu writes its last tables when it closes a file
 		err = dropped
 	}
 	for _, d := range c.disks {
@@ -121,17 +119,17 @@ func (v *VM) capture(ctx context.Context, p *process, c *capture, disks []claimD
 }
 
 // begin fixes the moment.
-func (v *VM) begin(ctx context.Context, p *process, c *capture, disks []claimDisk) error {
-	phase, err := p.Phase(ctx)
+func (w *Disks) begin(ctx context.Context, c *capture, disks []Disk) error {
+	phase, err := w.machine.Phase(ctx)
 	if err != nil {
 		return err
 	} else if phase != machine.Running {
 		return fmt.Errorf("the guest does not run (%s): try again when it does, or stop its pod", phase)
 	}
-	p.disks.tidy = false
-	unfrozen := v.checkPorts(ctx, p)
+	w.tidy = false
+	unfrozen := w.guest.CheckPorts(ctx)
 	for i, d := range disks {
-		target, err := addTarget(ctx, p.Monitor, i, d, c.create)
+		target, err := addTarget(ctx, w.machine.Monitor, i, d, c.create)
 		if err != nil {
 			return err
 		}
@@ -139,12 +137,12 @@ func (v *VM) begin(ctx context.Context, p *process, c *capture, disks []claimDis
 	}
 	var thaw func() error
 	if unfrozen == nil {
-		freezing, cancel := context.WithTimeout(ctx, longestFlush)
+		freezing, cancel := context.WithTimeout(ctx, guest.LongestFlush)
 		defer cancel()
-		thaw, unfrozen = v.freezeGuest(freezing, longestFreeze)
+		thaw, unfrozen = w.guest.Freeze(freezing, longestFreeze)
 	}
 	if err = ctx.Err(); err == nil {
-		err = v.cut(ctx, p, c, disks)
+		err = w.cut(ctx, c, disks)
 	}
 	if unfrozen == nil {
 		unfrozen = thaw()
@@ -156,10 +154,10 @@ func (v *VM) begin(ctx context.Context, p *process, c *capture, disks []claimDis
 }
 
 // cut starts the copies of all disks at once. The firmware's state fits if it is the same before and after.
-func (v *VM) cut(ctx context.Context, p *process, c *capture, disks []claimDisk) (err error) {
-	hasRoot := slices.ContainsFunc(disks, func(d claimDisk) bool { return !d.Claim })
+func (w *Disks) cut(ctx context.Context, c *capture, disks []Disk) (err error) {
+	hasRoot := slices.ContainsFunc(disks, func(d Disk) bool { return !d.Claim })
 	if hasRoot {
-		if c.firmware, err = v.readFirmware(c.create); err != nil {
+		if c.firmware, err = w.readFirmware(c.create); err != nil {
 			return err
 		}
 	}
@@ -167,11 +165,11 @@ func (v *VM) cut(ctx context.Context, p *process, c *capture, disks []claimDisk)
 	for _, d := range disks {
 		drives = append(drives, d.ID)
 	}
-	err = p.Monitor.StartCopies(ctx, drives, p.disks.speed.Load())
+	err = w.machine.Monitor.StartCopies(ctx, drives, w.Speed.Load())
 	if c.At = time.Now(); err != nil || !hasRoot {
 		return err
 	}
-	return v.checkFirmware(c.firmware)
+	return w.checkFirmware(c.firmware)
 }
 
 // discard frees the files of a failed try.
@@ -185,7 +183,8 @@ func (c *capture) discard() (err error) {
 
 // ownFiles are the files of a root volume that change while a VM runs or stops. The copy of a running VM has no memory.
 var ownFiles = []string{
-	vmspec.MemoryDisk, diskfile.SavedFile, diskfile.UnfinishedFile, diskfile.GrowingFile, vmspec.FirmwareVars, vmspec.TPMState,
+	vmspec.MemoryDisk, diskfile.SavedFile, diskfile.UnfinishedFile, diskfile.GrowingFile,
+	vmspec.FirmwareVars, vmspec.TPMState,
 }
 
 func (c *capture) overlay(volume string) (o volumetar.Overlay) {

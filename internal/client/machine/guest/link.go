@@ -1,8 +1,9 @@
-package vm
+package guest
 
 import (
 	"context"
 	"errors"
+	"net"
 	"sync"
 	"time"
 
@@ -29,14 +30,6 @@ type link struct {
 	absent bool
 	// changed is closed and replaced at each change.
 	changed chan struct{}
-}
-
-// program returns the link to the guest program. p may be nil.
-func (p *process) program() *link {
-	if p == nil {
-		return nil
-	}
-	return p.link
 }
 
 func (l *link) state() (session *guestconn.Conn, absent bool, changed <-chan struct{}) {
@@ -82,7 +75,7 @@ func (l *link) await(ctx context.Context) (_ *guestconn.Conn, changed <-chan str
 		select {
 		case <-changed:
 		case <-timeout:
-			return nil, nil, errNoResponse
+			return nil, nil, ErrNoResponse
 		case <-ctx.Done():
 			return nil, nil, ctx.Err()
 		}
@@ -91,49 +84,66 @@ func (l *link) await(ctx context.Context) (_ *guestconn.Conn, changed <-chan str
 
 // connectProgram keeps a session with the guest program until qemu ends. A guest can end each session at once, so there
 // is at most one in a second, one event and one warning.
-func (v *VM) connectProgram(p *process) {
+func (g *Guest) connectProgram(connected func()) {
 	var announce, warn sync.Once
-	for begun := (time.Time{}); timeutil.Sleep(p.Context(), time.Until(begun.Add(retryPause))); {
+	for begun := (time.Time{}); timeutil.Sleep(g.machine.Context(), time.Until(begun.Add(retryPause))); {
 		begun = time.Now()
-		port, err := monitor.Dial(p.Context(), v.path(guestapi.Socket))
+		port, err := monitor.Dial(g.machine.Context(), g.machine.Dir.Path(guestapi.Socket))
 		if err != nil {
 			continue // qemu starts or ends
 		}
-		session, err := guestconn.Open(p.Context(), port, greetingTimeout)
+		session, err := g.greet(port)
 		if err != nil {
 			continue // the guest boots, or does not run the program
 		}
-		p.link.setSession(session)
+		g.link.setSession(session)
 		announce.Do(func() {
-			v.events.Note(reasonGuestProgram, "Using the guest program, with version %d of its protocol", session.Version)
+			g.machine.Events.Note(reasonGuestProgram, "Using the guest program, with version %d of its protocol",
+				session.Version)
 		})
-		v.Changed() // an update of the files may be waiting
+		connected()
 		<-session.Done()
-		p.link.setSession(nil)
+		g.link.setSession(nil)
 		if err := session.Err(); errors.Is(err, guestconn.ErrProtocol) {
-			warn.Do(func() { v.log.Warn("session with guest program failed", "error", err) })
+			warn.Do(func() { g.machine.Log.Warn("session with guest program failed", "error", err) })
 		}
 	}
 }
 
+// greet opens a session. While the guest has not opened the port, the greeting waits there on the same connection.
+func (g *Guest) greet(port net.Conn) (*guestconn.Conn, error) {
+	const forever = 100_000 * time.Hour
+	waiting, cancel := context.WithCancel(g.machine.Context())
+	defer cancel()
+	go func() {
+		for timeutil.Sleep(waiting, greetingTimeout) {
+			if _, absent, _ := g.link.state(); !absent {
+				port.Close()
+			}
+		}
+	}()
+	return guestconn.Open(g.machine.Context(), port, forever)
+}
+
 // watchPorts finds out whether the guest runs the program, whenever there is no session.
-func (v *VM) watchPorts(p *process) {
-	for p.Context().Err() == nil {
-		if session, _, _ := p.link.state(); session == nil {
+func (g *Guest) watchPorts() {
+	for g.machine.Context().Err() == nil {
+		if session, _, _ := g.link.state(); session == nil {
 			// After an error, the next round tries again.
-			_ = p.Do(p.Context(), machine.Check, func(ctx context.Context) error {
-				if phase, err := p.Phase(ctx); err != nil || phase == machine.Waiting { // a memory may be about to be loaded
+			_ = g.machine.Do(g.machine.Context(), machine.Check, func(ctx context.Context) error {
+				phase, err := g.machine.Phase(ctx)
+				if err != nil || phase == machine.Waiting { // a memory may be about to be loaded
 					return err
 				}
-				program, guestAgent, err := openPorts(ctx, p)
+				program, guestAgent, err := g.openPorts(ctx)
 				if guestAgent && !program {
-					v.announceGuestAgent(p)
+					g.announceGuestAgent()
 				}
 				return err
 			})
 		}
 		var again <-chan time.Time
-		session, absent, changed := p.link.state()
+		session, absent, changed := g.link.state()
 		if absent {
 			again = time.After(absentPoll)
 		} else if session == nil {
@@ -142,7 +152,7 @@ func (v *VM) watchPorts(p *process) {
 		select {
 		case <-changed:
 		case <-again:
-		case <-p.Context().Done():
+		case <-g.machine.Context().Done():
 		}
 	}
 }

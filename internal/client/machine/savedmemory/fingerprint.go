@@ -1,4 +1,4 @@
-package vm
+package savedmemory
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
@@ -79,40 +80,40 @@ func argsOfDefinition(args []string, definition int) (kept []string) {
 }
 
 // fingerprint describes a VM whose guest does not run.
-func (v *VM) fingerprint(p *process, s *vmspec.Suspend) (f fingerprint, err error) {
-	version, err := p.Monitor.Patient().Version(p.Context())
+func (m *Memory) fingerprint(s *vmspec.Suspend) (f fingerprint, err error) {
+	version, err := m.qemu.Version(m.machine.Context())
 	if err != nil {
 		return f, err
 	}
-	cpu, err := p.Monitor.Patient().CPU(p.Context())
+	cpu, err := m.qemu.CPU(m.machine.Context())
 	if err != nil {
 		return f, err
 	}
-	machine, err := p.Monitor.Patient().MachineType(p.Context())
+	machineType, err := m.qemu.MachineType(m.machine.Context())
 	if err != nil {
 		return f, err
 	}
-	f, err = v.describe(p.Process, s)
-	f.Qemu, f.CPU, f.Machine = version, cpu, machine
+	f, err = describe(m.dir, m.machine.Process, s)
+	f.Qemu, f.CPU, f.Machine = version, cpu, machineType
 	return f, err
 }
 
 // fingerprints returns the fingerprint of a saved memory, and the one of the VM to compare it with.
-func (v *VM) fingerprints(p *process, s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
+func (m *Memory) fingerprints(s *vmspec.Suspend, saved []byte) (then, now fingerprint, err error) {
 	if json.Unmarshal(saved, &then) != nil {
 		return then, now, errors.New("its description is damaged")
 	}
 	// A machine has all devices of the earlier definitions. The guest finds the others at its next boot.
 	part := *s
 	part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
-	if now, err = v.fingerprint(p, &part); err == nil {
+	if now, err = m.fingerprint(&part); err == nil {
 		now.setArgs(respell(now.args, parseQemuVersion(now.Qemu), parseQemuVersion(then.Qemu)))
 	}
 	return then, now, err
 }
 
 // describe returns a fingerprint without qemu's version, the machine type and the CPU.
-func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, error) {
+func describe(dir diskfile.Dir, qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, error) {
 	f := fingerprint{Definition: cmp.Or(s.Definition, vmdefinition.First), Guest: s.Guest, Disks: map[string]string{}}
 	if _, known := podOptions[f.Definition]; !known {
 		return f, fmt.Errorf("the agent does not know version %d of the machine: upgrade the Nomad client", f.Definition)
@@ -122,11 +123,11 @@ func (v *VM) describe(qemu *qemuproc.Process, s *vmspec.Suspend) (fingerprint, e
 		if len(args) > 0 && args[len(args)-1] == "-drive" {
 			arg = strings.TrimSuffix(arg, vmdefinition.OpenOnce)
 		}
-		args = append(args, strings.ReplaceAll(arg, v.dir, ""))
+		args = append(args, strings.ReplaceAll(arg, string(dir), ""))
 	}
 	f.kvm = qemu.Machine.KVM
 	f.setArgs(args)
-	return f, v.files().ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
+	return f, dir.ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
 		size, changed, err := statStored(path)
 		if err == nil && d.File != vmspec.FirmwareVars { // the memory contains the variables
 			f.Disks[d.File] = fmt.Sprintf("%d %d", size, changed.UnixNano())
@@ -166,9 +167,9 @@ func statStored(path string) (size uint64, changed time.Time, err error) {
 
 // settleDisks returns when the storage has the disks of a stopped guest, and a later write would give them another
 // time. Some file systems have only whole seconds, and do not keep a time that is set for an open file.
-func (v *VM) settleDisks(p *process) error {
+func (m *Memory) settleDisks() error {
 	coarse := false
-	err := v.files().ForClaimFiles(p.Process, func(path string, d qemuproc.Drive) error {
+	err := m.dir.ForClaimFiles(m.machine.Process, func(path string, d qemuproc.Drive) error {
 		if !d.ReadOnly {
 			if err := safefile.With(path, os.O_WRONLY, (*os.File).Sync); err != nil {
 				return err
@@ -178,8 +179,8 @@ func (v *VM) settleDisks(p *process) error {
 		coarse = coarse || changed.Nanosecond() == 0
 		return err
 	})
-	if err == nil && coarse && !timeutil.Sleep(p.Context(), time.Second) {
-		return p.Context().Err()
+	if err == nil && coarse && !timeutil.Sleep(m.machine.Context(), time.Second) {
+		return m.machine.Context().Err()
 	}
 	return err
 }
@@ -190,7 +191,8 @@ func (f fingerprint) compare(now fingerprint) error {
 	case was != is:
 		return fmt.Errorf("the machine had version %d, and now has %d", was, is)
 	case f.Machine != "" && f.Machine != now.Machine:
-		return fmt.Errorf("qemu %.20s had the machine type %.50q, and qemu %s has %q", f.Qemu, f.Machine, now.Qemu, now.Machine)
+		return fmt.Errorf("qemu %.20s had the machine type %.50q, and qemu %s has %q",
+			f.Qemu, f.Machine, now.Qemu, now.Machine)
 	// The arguments name an emulated model. Versions of qemu give the same one other numbers.
 	case f.CPU != nil && f.CPU.Model != now.CPU.Model && (now.kvm || f.Qemu == now.Qemu):
 		return fmt.Errorf("the CPU model was %.100q, and is now %q", f.CPU.Model, now.CPU.Model)
@@ -209,4 +211,18 @@ func (f fingerprint) compare(now fingerprint) error {
 		}
 	}
 	return nil
+}
+
+// withdrawnFeatures are those that no guest uses. Intel has withdrawn PCOMMIT before any CPU had it, but the model max
+// of qemu 7.2 has it.
+var withdrawnFeatures = map[string]uint64{"7.0.EBX": 1 << 22}
+
+// hasFeaturesOf reports whether a guest that ran on the other CPU misses nothing. New microcode may add features.
+func hasFeaturesOf(c, other *monitor.CPU) bool {
+	for word, bits := range other.Features {
+		if bits&^c.Features[word]&^withdrawnFeatures[word] != 0 {
+			return false
+		}
+	}
+	return true
 }

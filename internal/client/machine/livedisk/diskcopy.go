@@ -1,4 +1,4 @@
-package vm
+package livedisk
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 // A diskCopy is a qcow2 file into which qemu copies a disk. A guest that has taken over its qemu can write anything to
 // it, at any time. So the reader takes only the size and the place of the first table for granted, which are its own.
 type diskCopy struct {
-	claimDisk
+	Disk
 	like fs.FileInfo
 	file *os.File
 	size int64
@@ -39,9 +39,9 @@ var (
 	errDamagedCopy = errors.New("qemu has damaged the temporary copy")
 )
 
-func newDiskCopy(d claimDisk, size int64, create func() (*os.File, error)) (c *diskCopy, err error) {
-	c = &diskCopy{claimDisk: d, size: size}
-	if c.like, err = safefile.Stat(d.path()); err != nil {
+func newDiskCopy(d Disk, size int64, create func() (*os.File, error)) (c *diskCopy, err error) {
+	c = &diskCopy{Disk: d, size: size}
+	if c.like, err = safefile.Stat(d.Path()); err != nil {
 		return nil, err
 	}
 	empty, err := diskfile.Overlay(uint64(size), "", "")

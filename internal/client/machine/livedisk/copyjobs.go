@@ -1,4 +1,4 @@
-package vm
+package livedisk
 
 import (
 	"context"
@@ -20,7 +20,7 @@ const (
 
 // addTarget gives qemu the file for the copy of the nth disk.
 func addTarget(
-	ctx context.Context, q monitor.Monitor, n int, d claimDisk, create func() (*os.File, error),
+	ctx context.Context, q monitor.Monitor, n int, d Disk, create func() (*os.File, error),
 ) (*diskCopy, error) {
 	size, err := q.SizeOf(ctx, d.ID)
 	if err != nil {
@@ -36,11 +36,11 @@ func addTarget(
 }
 
 // awaitCopies waits until that many jobs have succeeded.
-func (v *VM) awaitCopies(ctx context.Context, p *process, count int) error {
-	changed, stop := p.Monitor.Watch(monitor.JobChanged)
+func (w *Disks) awaitCopies(ctx context.Context, count int) error {
+	changed, stop := w.machine.Monitor.Watch(monitor.JobChanged)
 	defer stop()
 	for copied := make([]int64, count); timeutil.Sleep(ctx, 100*time.Millisecond); {
-		jobs, err := p.Monitor.Copies(ctx)
+		jobs, err := w.machine.Monitor.Copies(ctx)
 		if err != nil {
 			return err
 		} else if len(jobs) != count {
@@ -50,7 +50,7 @@ func (v *VM) awaitCopies(ctx context.Context, p *process, count int) error {
 		for i, job := range jobs {
 			if job.Progress > copied[i] {
 				copied[i] = job.Progress
-				p.disks.copied.Add(1)
+				w.Copied.Add(1)
 			}
 			if job.Error != "" {
 				return fmt.Errorf("qemu cannot copy a disk: %.300s", job.Error)
@@ -70,11 +70,11 @@ func (v *VM) awaitCopies(ctx context.Context, p *process, count int) error {
 	return ctx.Err()
 }
 
-// dropCopies removes all copies from qemu, such as that of a killed agent. Only an operation may call it.
-func (v *VM) dropCopies(ctx context.Context, p *process) (err error) {
-	if !p.disks.tidy {
-		err = p.Monitor.DropCopies(ctx)
+// DropCopies removes all copies from qemu, such as that of a killed agent. Only an operation may call it.
+func (w *Disks) DropCopies(ctx context.Context) (err error) {
+	if !w.tidy {
+		err = w.machine.Monitor.DropCopies(ctx)
 	}
-	p.disks.tidy = err == nil
+	w.tidy = err == nil
 	return err
 }

@@ -1,6 +1,7 @@
-package vm
+package guest
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -13,12 +14,19 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
 // realAgent runs qemu-guest-agent on this machine. Like qemu, it accepts one client at a time.
 func realAgent(t *testing.T) (socket string) {
 	t.Helper()
-	needProgram(t, "qemu-ga", "qemu-guest-agent")
+	program := []devcluster.Prerequisite{devcluster.Program("qemu-ga", "qemu-guest-agent")}
+	if err := devcluster.Require(t.Context(), program, need.Everything(), os.Stdout); err != nil {
+		t.Log(err)
+	}
+	need.Programs(t, "qemu-ga")
 	dir := t.TempDir()
 	socket = filepath.Join(dir, "qa.sock")
 	cmd := exec.Command("qemu-ga", "-m", "unix-listen", "-p", socket, "-t", dir, "-f", filepath.Join(dir, "pid"))
@@ -145,7 +153,54 @@ func TestGuestWithoutAgent(t *testing.T) {
 		}
 	}()
 	if _, err := guestCommand(t.Context(), socket, []string{"id"}, nil, nil, &bytes.Buffer{},
-		&bytes.Buffer{}); !errors.Is(err, errNoResponse) {
+		&bytes.Buffer{}); !errors.Is(err, ErrNoResponse) {
 		t.Errorf("%v", err)
+	}
+}
+
+func succeed(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A response yields no more output than it has bytes, and no long error.
+func FuzzGuestAgent(f *testing.F) {
+	for _, seed := range []string{
+		`{"return":{"exited":true,"exitcode":0,"out-data":"aGk="}}`, `{"return":{"exited":true,"signal":9}}`,
+		`{"return":{"exited":true,"err-truncated":true}}`, "old\xff{\"return\":1}", `{"return":null}`, "{}",
+		`{"error":{"desc":"` + strings.Repeat("x", 3000) + `"}}`,
+		`{"return":{"exitcode":` + strings.Repeat("9", 3000) + `}}`,
+	} {
+		f.Add(seed + "\n")
+	}
+	f.Fuzz(func(t *testing.T, sent string) {
+		if resync(io.Discard, bufio.NewReader(strings.NewReader(sent))) == nil {
+			t.Error("an old response counts as the answer to a new request")
+		}
+		var s execStatus
+		var out bytes.Buffer
+		err := receive(bufio.NewReader(strings.NewReader(sent)), &s)
+		if err == nil {
+			_, err = s.writeResult(&out, &out)
+		}
+		if out.Len() > len(sent) || err != nil && len([]rune(err.Error())) > 2*maxGuestError {
+			t.Errorf("got %d bytes of output, and error %v", out.Len(), err)
+		}
+	})
+}
+
+func TestEndlessResponse(t *testing.T) {
+	zeros, err := os.Open("/dev/zero")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer zeros.Close()
+	for _, result := range []any{new(int64), &execStatus{}} {
+		err := receive(bufio.NewReader(io.LimitReader(zeros, 2*maxOutputResponse)), result)
+		if err == nil || !strings.Contains(err.Error(), "longer than") {
+			t.Errorf("%T: got error %v, want the limit", result, err)
+		}
 	}
 }

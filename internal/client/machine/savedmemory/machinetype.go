@@ -1,8 +1,9 @@
-package vm
+package savedmemory
 
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
@@ -11,29 +12,28 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// otherMachineType returns the machine type with which a qemu could load the saved memory, if it has another one. It
-// returns "" if a new job would not help. [VM.resume] then decides, and reports why. The guest must not have run.
-func (v *VM) otherMachineType(p *process) string {
-	m, err := v.machine()
-	if err != nil || !p.Control || !suspends(m) || !m.Root.Suspend.ReplacesJob {
+// OtherMachineType returns the machine type with which a qemu could load the saved memory, if it has another one. It
+// returns "" if a new job would not help. [Memory.Resume] then decides, and reports why. The guest must not have run.
+func (m *Memory) OtherMachineType(s *vmspec.Suspend) string {
+	if !m.machine.Control || !s.ReplacesJob {
 		return ""
 	}
-	saved, err := safefile.ReadSmall(v.path(diskfile.SavedFile))
+	saved, err := safefile.ReadSmall(m.dir.Path(diskfile.SavedFile))
 	if err != nil {
 		return ""
 	}
 	// With a small CPU limit, qemu needs long to create its socket.
-	for _, err := p.AwaitPhase(); err != nil; _, err = p.AwaitPhase() {
-		if !timeutil.Sleep(p.Context(), retryPause) {
+	for _, err := m.machine.AwaitPhase(); err != nil; _, err = m.machine.AwaitPhase() {
+		if !timeutil.Sleep(m.machine.Context(), time.Second) {
 			return ""
 		}
 	}
-	return v.machineTypeFor(p, m.Root.Suspend, saved)
+	return m.machineTypeFor(s, saved)
 }
 
-func (v *VM) machineTypeFor(p *process, s *vmspec.Suspend, saved []byte) string {
-	then, now, err := v.fingerprints(p, s, saved)
-	if err != nil || slices.Contains(p.Args, now.Machine) || slices.Contains(p.Args, "type="+now.Machine) {
+func (m *Memory) machineTypeFor(s *vmspec.Suspend, saved []byte) string {
+	then, now, err := m.fingerprints(s, saved)
+	if err != nil || slices.Contains(m.machine.Args, now.Machine) || slices.Contains(m.machine.Args, "type="+now.Machine) {
 		return "" // the job has chosen the version
 	}
 	current, _ := vmdefinition.ParseMachineType(now.Machine)
@@ -46,7 +46,8 @@ func (v *VM) machineTypeFor(p *process, s *vmspec.Suspend, saved []byte) string 
 		return ""
 	}
 	now.Machine, now.CPU = then.Machine, then.CPU // the CPU depends on the type
-	if known, err := p.Monitor.Patient().HasMachineType(p.Context(), then.Machine); err != nil || !known || then.compare(now) != nil {
+	known, err := m.qemu.HasMachineType(m.machine.Context(), then.Machine)
+	if err != nil || !known || then.compare(now) != nil {
 		return ""
 	}
 	return then.Machine

@@ -1,4 +1,4 @@
-package vm
+package livedisk
 
 import (
 	"crypto/sha256"
@@ -31,9 +31,9 @@ type stateFile struct {
 }
 
 // readFirmware returns the files. If create is nil, they have only a checksum.
-func (v *VM) readFirmware(create func() (*os.File, error)) ([]stateFile, error) {
+func (w *Disks) readFirmware(create func() (*os.File, error)) ([]stateFile, error) {
 	r := &stateReader{create: create, left: maxStateBytes}
-	err := safefile.InDir(v.path(vmspec.State), func(state *safedir.Dir) error {
+	err := safefile.InDir(w.machine.Dir.Path(vmspec.State), func(state *safedir.Dir) error {
 		vars, tpm := filepath.Base(vmspec.FirmwareVars), filepath.Base(vmspec.TPMState)
 		if err := r.addFile(state, vars); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -50,8 +50,8 @@ func (v *VM) readFirmware(create func() (*os.File, error)) ([]stateFile, error) 
 }
 
 // checkFirmware returns [errFirmwareChanged] unless the files still have that content.
-func (v *VM) checkFirmware(before []stateFile) error {
-	now, err := v.readFirmware(nil)
+func (w *Disks) checkFirmware(before []stateFile) error {
+	now, err := w.readFirmware(nil)
 	same := func(a, b stateFile) bool { return a.Path == b.Path && a.sum == b.sum }
 	if err == nil && !slices.EqualFunc(before, now, same) {
 		return errFirmwareChanged
