@@ -37,7 +37,7 @@ type supervisor struct {
 	lifecycle json.RawMessage
 }
 
-// run stops the container's command on request, and gives qemu the command's exit code, until ctx ends.
+// run stops the container's command on request, and gives qemu the command's exit code, until qemu ends.
 // By itself, qemu exits with 0 whenever the guest shuts down, and Nomad would not restart an interrupted command.
 //
 // qemu's exit code is not always exact (see [monitor.Monitor.Exit]), so the pod's status uses the exit code in

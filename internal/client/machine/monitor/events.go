@@ -109,8 +109,8 @@ func (m Monitor) Await(ctx context.Context, done func() (bool, error), events ..
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return m.cause(ctx)
 		}
 	}
-	return context.Cause(ctx)
+	return m.cause(ctx)
 }

@@ -59,6 +59,14 @@ func (m Monitor) limit(ctx context.Context) (context.Context, context.CancelFunc
 	return context.WithTimeoutCause(ctx, m.patience, errSilent)
 }
 
+// cause returns why a request is given up, or nil. The end of the monitor counts as [Disconnected].
+func (m Monitor) cause(ctx context.Context) error {
+	if m.ctx.Err() != nil {
+		return net.ErrClosed
+	}
+	return context.Cause(ctx)
+}
+
 var errSilent = fmt.Errorf("qemu does not answer: %w", os.ErrDeadlineExceeded)
 
 // Args are the arguments of a command.
@@ -76,13 +84,13 @@ func (m Monitor) do(ctx context.Context, r request, result any) error {
 	select {
 	case m.turn <- struct{}{}:
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return m.cause(ctx)
 	}
 	var answer json.RawMessage
 	done := make(chan error, 1)
 	go func() {
 		defer func() { <-m.turn }()
-		err := cmp.Or(m.connect(), context.Cause(ctx))
+		err := cmp.Or(m.connect(), m.cause(ctx))
 		if err == nil {
 			answer, err = m.conn.exchange(r, m.patience)
 		}
@@ -90,7 +98,7 @@ func (m Monitor) do(ctx context.Context, r request, result any) error {
 	}()
 	select {
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return m.cause(ctx)
 	case err := <-done:
 		if err != nil || result == nil {
 			return err

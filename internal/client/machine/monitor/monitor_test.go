@@ -109,3 +109,12 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+// Otherwise, an agent that ends during a resume would report that the memory does not fit.
+func TestEndedMonitorIsDisconnected(t *testing.T) {
+	ctx, end := context.WithCancel(t.Context())
+	end()
+	if err := New(ctx, t.TempDir()+"/q").Snapshot(ctx, Load, "node", "tag"); !Disconnected(err) {
+		t.Errorf("got error %v", err)
+	}
+}
