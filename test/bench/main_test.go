@@ -134,6 +134,9 @@ func start(ctx context.Context) (err error) {
 			vn.PodsPerClient = 2000
 			mock := vn.Runtimes[mockClass]
 			vn.Runtimes[execClass] = execRuntime(mock)
+			vn.Runtimes[tapClass] = translate.Runtime{
+				Driver: translate.DriverQemu, Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap},
+			}
 			vn.HostAccess.HostPaths = []string{cluster.marksDir}
 			c.Complete()
 			node = *vn
