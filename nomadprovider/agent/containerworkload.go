@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podstdin"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
 )
 
@@ -126,6 +127,9 @@ func (w containerWorkload) Logging(ctx context.Context) bool {
 func (containerWorkload) Dial(ctx context.Context, in *netdial.Namespace, port int) (halfCloser, error) {
 	return dialLocal(ctx, in, port)
 }
+
+// Dialer implements [workload].
+func (containerWorkload) Dialer(in *netdial.Namespace) probes.Dial { return dialIn(in) }
 
 // dialLocal connects to a port on the localhost of a network namespace, or of the guest behind it.
 func dialLocal(ctx context.Context, in *netdial.Namespace, port int) (halfCloser, error) {

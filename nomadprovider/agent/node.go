@@ -2,9 +2,10 @@ package agent
 
 import (
 	"context"
+	"path/filepath"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/lifecycle"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
@@ -21,12 +22,16 @@ func (a *Agent) Exec(
 
 // Network implements [lifecycle.Node].
 func (a *Agent) Network(ctx context.Context, container string, host bool) (probes.Dial, error) {
-	in, err := a.network(ctx, pod{podruns.Allocation(container), host})
+	allocation, task := assume.SplitContainerName(container)
+	if a.vmOf(container) == nil && isVMTask(filepath.Join(a.Allocations, allocation, task)) {
+		return nil, errNoVM // a restarted agent has yet to find it, and qemu would answer in the guest's place
+	}
+	in, err := a.network(ctx, pod{allocation, host})
 	if err != nil {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = in.Close() })
-	return dialIn(in), nil
+	return a.workloadOf(container).Dialer(in), nil
 }
 
 // Signal implements [lifecycle.Node]. For a VM, SIGKILL kills it, and any other signal stops it.

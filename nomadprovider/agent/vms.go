@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -18,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/hostdns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
@@ -53,6 +55,7 @@ type podVM struct {
 	// images has the disk image and the CDs by the path of their link. They are locked, so that they stay in the cache.
 	images map[string]*os.File
 	log    string // the name of its log
+	ports  podPorts
 }
 
 func (m *podVM) path(name string) string { return filepath.Join(m.dir, name) }
@@ -191,7 +194,7 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	}
 	record := vm.Record{
 		Dir: a.runs.Dir, Name: name, Event: func(e agentapi.Event) { a.runs.event(name, e) },
-		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address,
+		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address, NameServers: config.NameServers,
 		Cgroup: &podcgroup.VM{
 			Allocation: allocation, Parent: os.Getenv("NOMAD_PARENT_CGROUP"), Dir: podfiles.Dir(allocation),
 		},
@@ -209,6 +212,7 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	}
 	vmCtx, stop := context.WithCancel(a.vms.ctx)
 	m := &podVM{VM: v, name: name, dir: dir, stop: stop, log: config.Log}
+	m.ports = m.portsFor(config)
 	if err := m.lockImages(); err != nil {
 		stop()
 		return nil, err
@@ -268,18 +272,19 @@ func (a *Agent) serveGuest(ctx, vmCtx context.Context, p pod, g *agentapi.Guest)
 	file, _ := hostdns.File()
 	servers, searches := vmnet.Resolvers(file)
 	if len(g.Servers) > 0 {
-		servers, searches = nil, g.Searches
+		servers, searches = nil, nil
 		for _, s := range g.Servers {
 			servers = append(servers, net.ParseIP(s))
 		}
 	}
 	var server *vmnet.Server
 	err = network.Do(func() (err error) {
-		if err = vmnet.Connect(mac); err == nil {
-			server, err = vmnet.Listen(servers, searches, func(err error) {
-				a.Log.Warn("handling DHCP request of VM failed", "allocation", p.allocation, "error", err)
-			})
+		if err := vmnet.Connect(mac); err != nil {
+			return fmt.Errorf("%w; %s", err, hostcheck.TapRemedy)
 		}
+		server, err = vmnet.Listen(servers, slices.Concat(searches, g.Searches), func(err error) {
+			a.Log.Warn("handling DHCP request of VM failed", "allocation", p.allocation, "error", err)
+		})
 		return err
 	})
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -115,7 +116,7 @@ func (w vmWorkload) Logging(ctx context.Context) bool {
 // Dial implements [workload]. If the VM has a screen, its port leads there.
 func (w vmWorkload) Dial(ctx context.Context, in *netdial.Namespace, port int) (halfCloser, error) {
 	if port != vmspec.ScreenPort || !w.vm.HasScreen() {
-		return dialLocal(ctx, in, port)
+		return w.vm.ports.Dial(ctx, in, port)
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", w.vm.path(vmspec.Screen))
 	if err != nil {
@@ -123,3 +124,6 @@ func (w vmWorkload) Dial(ctx context.Context, in *netdial.Namespace, port int) (
 	}
 	return conn.(halfCloser), nil
 }
+
+// Dialer implements [workload].
+func (w vmWorkload) Dialer(in *netdial.Namespace) probes.Dial { return w.vm.ports.Dialer(in) }

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
 )
 
 // A workload is what runs for one container of a pod. Only this file chooses its kind.
@@ -37,6 +38,8 @@ type workload interface {
 type podPorts interface {
 	// Dial connects to a port on the pod's localhost. in is the pod's network namespace.
 	Dial(ctx context.Context, in *netdial.Namespace, port int) (halfCloser, error)
+	// Dialer returns how probes and hooks connect to an address.
+	Dialer(in *netdial.Namespace) probes.Dial
 }
 
 // A dockerWorkload gets its commands through Docker, which cannot signal them.

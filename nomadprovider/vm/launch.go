@@ -5,10 +5,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/livedisk"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/usernet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -32,9 +34,12 @@ func (v *VM) reportStart(err error) error {
 
 // beforeStart checks the disks of a waiting qemu, creates what it needs beside them, and limits it.
 func (v *VM) beforeStart(qemu *qemuproc.Process) error {
+	if err := usernet.RaiseDescriptors(qemu.PID); err != nil {
+		v.log.Warn("VM may take fewer connections", "error", err)
+	}
 	m, err := v.machine()
 	if err == nil {
-		err = errors.Join(v.claims().lock(qemu), makeJail(v.files()))
+		err = errors.Join(v.claims().lock(qemu), makeJail(v.files(), v.record.NameServers))
 	}
 	if err == nil && m.Root != nil {
 		err = v.files().MakeMemoryDisk(qemu.Uses(vmspec.MemoryDisk))
@@ -58,11 +63,14 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 }
 
 // makeJail creates the root directory of qemu. Its only file has the name servers for qemu's user network.
-func makeJail(dir diskfile.Dir) error {
+func makeJail(dir diskfile.Dir, servers []string) error {
 	const resolvers = "/etc/resolv.conf"
 	data, err := os.ReadFile(resolvers)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
+	}
+	if len(servers) > 0 {
+		data = []byte("nameserver " + strings.Join(servers, "\nnameserver ") + "\n")
 	}
 	jail := dir.Path(vmspec.Jail)
 	file := filepath.Join(jail, resolvers)

@@ -159,10 +159,10 @@ func TestDamagedJailIsRepaired(t *testing.T) {
 	powercut.Damages(t, func(t *testing.T, damage func(string)) {
 		v := &VM{dir: t.TempDir()}
 		file := v.path(vmspec.Jail + "/etc/resolv.conf")
-		succeed(t, makeJail(v.files()))
+		succeed(t, makeJail(v.files(), nil))
 		want, _ := os.ReadFile(file)
 		damage(file)
-		succeed(t, makeJail(v.files()))
+		succeed(t, makeJail(v.files(), nil))
 		if got, _ := os.ReadFile(file); string(got) != string(want) {
 			t.Errorf("got %q", got)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/savedmemory"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/usernet"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -56,9 +57,20 @@ func (v *VM) takeOver(p *process) {
 			}
 		}
 		running.Go(p.disks.Tend)
+		running.Go(p.RaiseBacklogs)
 		p.KeepRunning()
 	})
 	<-p.Context().Done()
+}
+
+// UserNetwork returns the way to the ports of a guest in qemu's user network.
+func (v *VM) UserNetwork(ctx context.Context) (*usernet.Forwarder, error) {
+	if p := v.takenOver(ctx); p != nil {
+		if network := p.UserNetwork(); network != nil {
+			return network, nil
+		}
+	}
+	return nil, errors.New("the VM is not running")
 }
 
 // runGuest lets the guest of a VM with a root volume run. It asks qemu how far an earlier agent has come.

@@ -34,6 +34,8 @@ type Record struct {
 	Lifecycle json.RawMessage
 	// Address is the pod's IP address.
 	Address string
+	// NameServers are those of the pod, for qemu's user network. Without them, it has those of the client.
+	NameServers []string
 	// Cgroup is where qemu gets its limits. If it is nil, qemu has none.
 	Cgroup *podcgroup.VM
 	// Ready waits until the agent has written all disk files of the VM.
@@ -154,9 +156,10 @@ func (v *VM) run(ctx context.Context, id string) error {
 	p := v.newProcess(running, qemu)
 	// Only a pod that has not run can get another job.
 	if m, err := v.machine(); err == nil && suspends(m) && run.Started.IsZero() {
+		run.UserNetwork = p.memory.NeedsUserNetwork(m.Root.Suspend)
 		if run.MachineType = p.memory.OtherMachineType(m.Root.Suspend); ctx.Err() != nil {
 			return ctx.Err()
-		} else if run.MachineType != "" {
+		} else if run.MachineType != "" || run.UserNetwork {
 			if err := v.record.Dir.Write(v.record.Name, run); err != nil {
 				return err
 			}

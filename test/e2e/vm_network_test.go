@@ -112,7 +112,8 @@ func TestVirtualMachineTap(t *testing.T) {
 			ProbeHandler: corev1.ProbeHandler{
 				TCPSocket: &corev1.TCPSocketAction{Host: "127.0.0.1", Port: intstr.FromInt32(8080)}}}
 		p.Spec.DNSConfig = &corev1.PodDNSConfig{
-			Nameservers: []string{resolver}, Searches: []string{"one.example", "two.example"},
+			Nameservers: []string{resolver, "2001:db8::1", "127.0.0.2"},
+			Searches:    append([]string{"one.example", "two.example."}, longSearchList()[:30]...),
 		}
 	}))
 	logConsoleOnFailure(t, p)
@@ -151,11 +152,13 @@ func TestVirtualMachineTap(t *testing.T) {
 	eventually(t, 30*time.Second, "the guest agent responds", guestAgent)
 	check("addresses in the guest", inGuest(addresses), ip)
 	check("machine type", inGuest("grep -o Q35 /sys/class/dmi/id/product_name"), "Q35")
-	check("name servers", inGuest("cat /etc/resolv.conf"), "search one.example two.example\nnameserver "+resolver)
+	check("name servers", inGuest("cat /etc/resolv.conf"), "search one.example two.example "+
+		strings.Join(longSearchList()[:14], " ")+"\nnameserver "+resolver+"\nnameserver 127.0.0.2")
 	inGuest(whoami)
 	check("the client's address in the guest", inPeer(whoamiRequest(ip)), peer.Status.PodIP)
 	check("the guest's address in the other pod", inGuest(whoamiRequest(peer.Status.PodIP)), ip)
-	if out := inGuest("nslookup a.one.example"); !strings.Contains(out, "192.0.2.7") || !slices.Contains(clients(), ip) {
+	if out := inGuest("nslookup a.one.example " + resolver); !strings.Contains(out, "192.0.2.7") ||
+		!slices.Contains(clients(), ip) {
 		t.Errorf("got DNS response %q, want 192.0.2.7; got DNS clients %q, want %s", out, clients(), ip)
 	}
 	ws, old := dialers(t, p)
@@ -277,8 +280,7 @@ func healthServer(t *testing.T) (address string, h *health.Server) {
 	return l.Addr().String(), h
 }
 
-// An annotation selects the network of a VM. It can select user networking if the runtime allows a tap device, but not
-// the reverse.
+// An annotation cannot select tap if the runtime has user. [TestVirtualMachineUserNetwork] has the reverse.
 //
 //test:lane e2e-heavy
 func TestVirtualMachineNetworkAnnotation(t *testing.T) {
@@ -290,19 +292,6 @@ func TestVirtualMachineNetworkAnnotation(t *testing.T) {
 	p = await(t, kube, p, 20*time.Second, "failed", phase(corev1.PodFailed))
 	if want := "config.network: tap"; !strings.Contains(p.Status.Message, want) {
 		t.Errorf("got message %q, want it to contain %q", p.Status.Message, want)
-	}
-	createRuntimeClass(t, kube, tapClass)
-	p = create(t, kube, ns, vmPod("less", func(p *corev1.Pod) {
-		p.Spec.RuntimeClassName = new(tapClass)
-		p.Annotations[translate.AnnotationVMNetwork] = translate.VMNetworkUser
-	}))
-	p = await(t, kube, p, 120*time.Second, "ready", ready)
-	out, _, _ := execIn(t, p, "c", nil, "ip", "-4", "-o", "addr", "show", "scope", "global")
-	if !strings.Contains(out, "10.0.2.15/") {
-		t.Errorf("got addresses %q in the guest, want 10.0.2.15", out)
-	}
-	if body, err := page("http://" + p.Status.PodIP + ":8080/"); !strings.Contains(body, "Hello from a VM pod") {
-		t.Errorf("the forwarded port: got page %q (error: %v)", body, err)
 	}
 }
 
@@ -328,6 +317,11 @@ func nameServerOf(t *testing.T, c *devcluster.Cluster) (address string, clients 
 	if err != nil {
 		t.Fatal(err)
 	}
+	return address, serveNames(t, conn)
+}
+
+// serveNames answers for a.one.example until the test ends.
+func serveNames(t *testing.T, conn net.PacketConn) (clients func() []string) {
 	var mu sync.Mutex
 	var seen []string
 	s := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) {
@@ -344,7 +338,7 @@ func nameServerOf(t *testing.T, c *devcluster.Cluster) (address string, clients 
 	})}
 	go func() { _ = s.ActivateAndServe() }() // returns when the test ends
 	t.Cleanup(func() { conn.Close() })
-	return address, func() []string {
+	return func() []string {
 		mu.Lock()
 		defer mu.Unlock()
 		return slices.Clone(seen)

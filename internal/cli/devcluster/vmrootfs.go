@@ -112,9 +112,6 @@ if [ -n "$staticroutes" ]; then
 else
   for r in $router; do ip route replace default via "$r" dev "$interface"; done
 fi
-# qemu's own DHCP server does not know the pod's name servers. Read them from network-config, as cloud-init would.
-seeded() { sed -n 's/.*"nameservers":{[^}]*"'$1'":\[\([^]]*\).*/\1/p' /seed/network-config | tr -d '"' | tr , ' '; }
-if [ "$dns" = 10.0.2.3 ] && [ -n "$(seeded addresses)" ]; then dns=$(seeded addresses) search=$(seeded search); fi
 {
   [ -z "$search" ] || echo "search $search"
   for d in $dns; do echo "nameserver $d"; done

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 )
 
@@ -38,13 +39,12 @@ func (f *Forwarder) Dial(ctx context.Context, pod *netdial.Namespace, to netip.A
 			return nil, err
 		}
 		defer func() { go f.removeListener(context.WithoutCancel(ctx), via) }()
-		// If qemu cannot listen, the connection is refused.
-		if _, err := f.monitor(ctx, fmt.Sprintf("hostfwd_add %s tcp:%s-:%d", netdev, via, to.Port())); err != nil {
+		if err := f.qemu.Listen(ctx, via, to.Port()); err != nil {
 			return nil, fmt.Errorf("forward port %d of the VM: %w", to.Port(), err)
 		}
 	}
 	var dialer net.Dialer
-	if a := to.Addr(); a.Is4() && !a.IsLoopback() {
+	if a := to.Addr(); a.Is4() && a.IsGlobalUnicast() {
 		dialer.LocalAddr = &net.TCPAddr{IP: a.AsSlice()} // the guest sees it as the caller
 	}
 	conn, err := pod.Dial(func() (net.Conn, error) { return dialer.DialContext(ctx, "tcp4", via.String()) })
@@ -76,14 +76,14 @@ func choosePort(address *net.TCPAddr) error {
 func (f *Forwarder) removeListener(ctx context.Context, at *net.TCPAddr) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	_, _ = f.monitor(ctx, fmt.Sprintf("hostfwd_remove %s tcp:%s", netdev, at)) // otherwise, it ends with qemu
+	_ = f.qemu.StopListening(ctx, at) // otherwise, it ends with qemu
 }
 
 // Accepted waits until the guest has accepted the connection. Call it before the first write. The error is a
 // [net.OpError], unless the guest's answer is unknown.
 func (c *Conn) Accepted(ctx context.Context) error {
 	address := c.RemoteAddr().String()
-	isOurs := func(s socket) bool { return s.address == address && s.state != listening }
+	isOurs := func(s monitor.Socket) bool { return s.Address == address && s.State != monitor.Listening }
 	for pause := 2 * time.Millisecond; !c.accepted; pause = min(2*pause, 100*time.Millisecond) {
 		timeutil.Sleep(ctx, pause)
 		// Before the table, which also lacks a connection that qemu has yet to take.
@@ -91,9 +91,9 @@ func (c *Conn) Accepted(ctx context.Context) error {
 		if c.accepted = data; data {
 			break
 		}
-		sockets, err := c.forwarder.sockets(ctx)
+		sockets, err := c.forwarder.qemu.Sockets(ctx)
 		switch i := slices.IndexFunc(sockets, isOurs); {
-		case i >= 0 && sockets[i].state != unanswered: // also if the guest has closed its side
+		case i >= 0 && sockets[i].State != monitor.Unanswered: // also if the guest has closed its side
 			c.accepted = true
 		case ctx.Err() != nil:
 			return dialError(c.to, os.ErrDeadlineExceeded)

@@ -5,28 +5,36 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 )
 
-// RaiseLimits lets qemu take as many callers as the client allows. By itself, it listens with a backlog of 1, so a burst
-// of callers waits for seconds. Each connection also takes a descriptor, of which qemu may have only 1,024.
-func (f *Forwarder) RaiseLimits(ctx context.Context, pid int) error {
+// RaiseBacklogs lets qemu take as many callers as the client allows. By itself, it listens with a backlog of 1, so a burst
+// of callers waits for seconds.
+func (f *Forwarder) RaiseBacklogs(ctx context.Context, pid int) error {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return fmt.Errorf("open qemu's process: %w", err)
 	}
 	defer unix.Close(process)
-	sockets, err := f.sockets(ctx) // qemu answers when it has its listeners
-	if err != nil {
-		return err
+	// qemu answers when it has its listeners. With a small CPU limit, it needs long to create its monitor.
+	sockets, err := f.qemu.Sockets(ctx)
+	for pause := time.Second; err != nil; pause *= 2 {
+		if !timeutil.Sleep(ctx, pause) {
+			return err
+		}
+		sockets, err = f.qemu.Sockets(ctx)
 	}
 	for _, s := range sockets {
-		if s.state == listening && err == nil {
-			err = raiseBacklog(process, s.fd)
+		if s.State == monitor.Listening && err == nil {
+			err = raiseBacklog(process, s.FD)
 		}
 	}
-	return errors.Join(err, raiseDescriptors(pid))
+	return err
 }
 
 func raiseBacklog(process, fd int) error {
@@ -43,7 +51,9 @@ func raiseBacklog(process, fd int) error {
 	return unix.Listen(own, math.MaxInt32) // the kernel lowers it to net.core.somaxconn
 }
 
-func raiseDescriptors(pid int) error {
+// RaiseDescriptors gives qemu its hard limit of descriptors, because each connection takes one. Call it while qemu is
+// still root. Later, it would need CAP_SYS_RESOURCE.
+func RaiseDescriptors(pid int) error {
 	var limit unix.Rlimit
 	err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit)
 	if limit.Cur = limit.Max; err == nil {

@@ -53,21 +53,27 @@ var portValue = regexp.MustCompile(`\] = 0x([0-9a-f]{2})\b`)
 
 // ReadPort returns a byte from an I/O port of the machine.
 func (t Text) ReadPort(ctx context.Context, port uint16) (byte, error) {
-	conn, hangUp, err := t.dial(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer hangUp()
-	if err := awaitPrompt(conn); err != nil {
-		return 0, err
-	}
-	output, err := runCommand(conn, fmt.Sprintf("i /b %#x", port))
-	match := portValue.FindSubmatch(output)
+	output, err := t.output(ctx, fmt.Sprintf("i /b %#x", port))
+	match := portValue.FindStringSubmatch(output)
 	if match == nil {
 		return 0, cmp.Or(err, fmt.Errorf("unexpected answer of the VM's monitor: %.500q", output))
 	}
-	value, err := strconv.ParseUint(string(match[1]), 16, 8)
+	value, err := strconv.ParseUint(match[1], 16, 8)
 	return byte(value), err
+}
+
+// output is [runCommand] on a new connection.
+func (t Text) output(ctx context.Context, line string) (string, error) {
+	conn, hangUp, err := t.dial(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer hangUp()
+	if err := awaitPrompt(conn); err != nil {
+		return "", err
+	}
+	output, err := runCommand(conn, line)
+	return string(output), err
 }
 
 // prompt is the prompt of qemu's human monitor (HMP), which accepts text commands.

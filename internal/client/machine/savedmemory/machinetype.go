@@ -15,20 +15,29 @@ import (
 // OtherMachineType returns the machine type with which a qemu could load the saved memory, if it has another one. It
 // returns "" if a new job would not help. [Memory.Resume] then decides, and reports why. The guest must not have run.
 func (m *Memory) OtherMachineType(s *vmspec.Suspend) string {
-	if !m.machine.Control || !s.ReplacesJob {
+	saved, ok := m.awaitSaved(s)
+	if !ok {
 		return ""
+	}
+	return m.machineTypeFor(s, saved)
+}
+
+// awaitSaved returns the stored fingerprint when qemu answers. ok is false without one, or if the pod gets no other job.
+func (m *Memory) awaitSaved(s *vmspec.Suspend) (saved []byte, ok bool) {
+	if !m.machine.Control || !s.ReplacesJob {
+		return nil, false
 	}
 	saved, err := safefile.ReadSmall(m.dir.Path(diskfile.SavedFile))
 	if err != nil {
-		return ""
+		return nil, false
 	}
 	// With a small CPU limit, qemu needs long to create its socket.
 	for _, err := m.machine.AwaitPhase(); err != nil; _, err = m.machine.AwaitPhase() {
 		if !timeutil.Sleep(m.machine.Context(), time.Second) {
-			return ""
+			return nil, false
 		}
 	}
-	return m.machineTypeFor(s, saved)
+	return saved, true
 }
 
 func (m *Memory) machineTypeFor(s *vmspec.Suspend, saved []byte) string {
