@@ -2,6 +2,7 @@ package translate
 
 import (
 	"encoding/json"
+	"net/netip"
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
@@ -70,6 +71,8 @@ type Guest struct {
 	// Servers and Searches are the DNS servers and search domains. If Servers is empty, the guest also gets those of
 	// the allocation's network status, or else those of the client's /etc/resolv.conf.
 	Servers, Searches []string
+	// Address is the one that the VM keeps, or zero. The caller sets it.
+	Address netip.Addr `json:",omitzero"`
 }
 
 // Image is a disk image that the agent downloads from a URL or extracts from a container image.

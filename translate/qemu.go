@@ -89,6 +89,7 @@ func (b *builder) vm(c *container) {
 	} else if d := b.group.Networks[0].DNS; d != nil {
 		b.machine.NameServers = d.Servers
 	}
+	b.checkVMAddress(c)
 	args := []string{
 		// Override the driver's -m option, which would give the guest all the task's memory. qemu uses the last -m.
 		"-m", strconv.Itoa(b.vmGuestMemory(c)),

@@ -62,7 +62,9 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.machine != nil && b.machine.Definition >= vmdefinition.Second {
+	if b.machine != nil && b.vmKeepsAddress() {
+		versions = ">= " + strconv.Itoa(agentversion.KeptAddress)
+	} else if b.machine != nil && b.machine.Definition >= vmdefinition.Second {
 		versions = ">= " + strconv.Itoa(agentversion.SecondMachine)
 	} else if b.hasInputs() || b.vmNeedsNewAgent() {
 		versions = ">= " + strconv.Itoa(InputsAgent)

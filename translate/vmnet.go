@@ -45,7 +45,9 @@ func (b *builder) vmTap() bool {
 }
 
 // vmAsksForTap reports whether the pod would be rejected without tap.
-func (b *builder) vmAsksForTap() bool { return b.pod.Annotations[AnnotationVMNetwork] == VMNetworkTap }
+func (b *builder) vmAsksForTap() bool {
+	return b.pod.Annotations[AnnotationVMNetwork] == VMNetworkTap || b.vmKeepsAddress()
+}
 
 // vmNetwork returns qemu's options for the network card. There are two modes. With a tap device, all ports of the guest
 // are reachable. With qemu's user-mode networking, qemu forwards only the container's ports.

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -78,7 +79,7 @@ var vmAnnotations = map[string]bool{
 	AnnotationVMReady: true, AnnotationVMCPUTopology: true, AnnotationVMHugePages: true, AnnotationVMPCIDevices: true,
 	AnnotationVMImagePath: true, AnnotationVMRootVolume: true, AnnotationVMOnStop: true, AnnotationVMScreen: true,
 	AnnotationVMFirmwareVars: true, AnnotationVMTPM: true, AnnotationVMCDs: true, AnnotationVMDiskBus: true,
-	AnnotationVMNetworkCard: true, AnnotationVMDefinition: true,
+	AnnotationVMNetworkCard: true, AnnotationVMDefinition: true, vmaddress.Key: true,
 }
 
 // The files of cloud-init's NoCloud data source.

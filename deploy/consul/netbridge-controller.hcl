@@ -31,6 +31,11 @@ key_prefix "netbridge/v1/default/pods/" {
   policy = "write"
 }
 
+# Publish the addresses that VMs keep. No agent may write them.
+key_prefix "netbridge/v1/default/vms/" {
+  policy = "write"
+}
+
 # Register the exported instances at this catalog node.
 node "k8s-default" {
   policy = "write"

@@ -42,10 +42,23 @@ spec:
   matchConditions:
     - name: nomad-kubelet
       expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
+  variables:
+    # The root volume of a VM can be on shared storage. Such a volume has no site.
+    - name: notesAddress
+      expression: >-
+        request.operation == "UPDATE" && object.spec == oldObject.spec &&
+        !("nomad-kubelet.io/site" in object.metadata.?labels.orValue({})) &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        "nomad-kubelet.io/vm-address" in object.metadata.?labels.orValue({}) &&
+        [object, oldObject].all(v, v.metadata.?labels.orValue({}).all(k, k == "nomad-kubelet.io/vm-address" ||
+        object.metadata.?labels[?k] == oldObject.metadata.?labels[?k]) &&
+        v.metadata.?annotations.orValue({}).all(k, k.startsWith("nomad-kubelet.io/vm-address-") ||
+        object.metadata.?annotations[?k] == oldObject.metadata.?annotations[?k]))
   validations:
     - message: nomad-kubelet may change only its own volumes, and they may not refer to Secrets
       expression: >-
-        [object, oldObject].all(v, v == null ||
+        variables.notesAddress || [object, oldObject].all(v, v == null ||
         v.spec.?csi.?driver.orValue("") == "host-volume.nomad-kubelet.io" &&
         !has(v.spec.csi.nodePublishSecretRef) && !has(v.spec.csi.nodeStageSecretRef) &&
         !has(v.spec.csi.nodeExpandSecretRef)) ||
@@ -53,6 +66,7 @@ spec:
         oldObject.spec.persistentVolumeReclaimPolicy == "Delete" && oldObject.status.phase == "Released"
     - message: nomad-kubelet may not change the volumes of another site
       expression: >-
+        variables.notesAddress ||
         [object, oldObject].all(v, v == null || v.metadata.?labels[?"nomad-kubelet.io/site"].orValue("") == "")
 ---
 apiVersion: admissionregistration.k8s.io/v1

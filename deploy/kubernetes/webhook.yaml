@@ -225,7 +225,7 @@ spec:
     - name: ourAnnotations
       expression: >-
         {"Namespace": ["consul-export", "consul-import"],
-        "Pod": ["affinities", "constraints", "image-checksum", "sandbox-network", "vm-cds", "vm-cmdline",
+        "Pod": ["affinities", "constraints", "image-checksum", "sandbox-network", "vm-address", "vm-cds", "vm-cmdline",
         "vm-cpu-topology", "vm-definition", "vm-disk-bus", "vm-firmware", "vm-firmware-vars", "vm-hugepages",
         "vm-image-path", "vm-initrd", "vm-kernel", "vm-network", "vm-network-card", "vm-network-config", "vm-on-stop",
         "vm-pci-devices", "vm-ready", "vm-root-volume", "vm-screen", "vm-ssh-keys", "vm-tpm", "vm-user-data",

@@ -19,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ownnetwork"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/guard"
@@ -67,6 +68,7 @@ type Agent struct {
 	claims  chan claimResult
 	lists   chan registry.List
 	pods    chan fabric.Pods
+	vms     chan vmaddress.Records
 	servers chan ownnetwork.Servers
 
 	// The following channels wake a goroutine. The value is the reason, for the log.
@@ -81,6 +83,8 @@ type Agent struct {
 	claimSoon chan string
 	// addressAssigned signals that a pod got an address.
 	addressAssigned chan string
+	// policiesChanged wakes the enforcer of NetworkPolicies.
+	policiesChanged chan string
 
 	// idAssumed is true if the agent's node ID comes from the peers file, because Nomad was down when the agent
 	// started. verifyNomadID checks this ID later.
@@ -93,6 +97,8 @@ type Agent struct {
 	policyErr atomic.Pointer[error]
 	// clusterDNS has the fabric's name servers, for the enforcement of NetworkPolicies.
 	clusterDNS atomic.Pointer[[]netip.Addr]
+	// vmAddresses has the result of localVMs.
+	vmAddresses atomic.Pointer[map[string]netip.Addr]
 
 	// pathMTU is the lowest MTU that the path to the relay has had. Only the goroutine of Agent.claim uses it.
 	pathMTU int
@@ -146,6 +152,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	case known != nil:
 		a.state = *known
 		a.view.Start(known.Peers)
+		a.findLocalVMs() // before the enforcer closes the addresses that it does not know
 		a.Log.Info("using the peers file until "+a.storeName()+" answers", "peers", len(known.Peers))
 		a.setupBackend(ctx)
 	}
@@ -170,6 +177,12 @@ func (a *Agent) Run(ctx context.Context) error {
 		Handle: func(l registry.List) {
 			select {
 			case a.lists <- l:
+			case <-ctx.Done():
+			}
+		},
+		HandleVMs: func(records vmaddress.Records) {
+			select {
+			case a.vms <- records:
 			case <-ctx.Done():
 			}
 		},
@@ -248,6 +261,7 @@ func (a *Agent) loop(ctx context.Context) {
 		case l := <-a.lists:
 			a.handleList(l)
 		case a.state.Pods = <-a.pods:
+		case a.state.VMs = <-a.vms:
 		case a.state.Servers = <-a.servers:
 		case reason := <-a.networkChanged:
 			a.Log.Debug("checking the network", "reason", reason)
@@ -256,6 +270,7 @@ func (a *Agent) loop(ctx context.Context) {
 			verifyRules = true
 		case <-a.addressAssigned:
 			a.countAddresses()
+			a.setProblem("addresses of VMs", a.grantVMs())
 			continue
 		case <-a.recheckTimer():
 		case <-tick.C:
@@ -419,8 +434,9 @@ func (a *Agent) prepare(ctx context.Context) error {
 	a.metrics = newMetrics()
 	a.claims, a.lists = make(chan claimResult), make(chan registry.List)
 	a.pods, a.servers = make(chan fabric.Pods), make(chan ownnetwork.Servers)
+	a.vms = make(chan vmaddress.Records)
 	for _, c := range []*chan string{
-		&a.networkChanged, &a.rulesChanged, &a.rulesDrifted, &a.claimSoon, &a.addressAssigned,
+		&a.networkChanged, &a.rulesChanged, &a.rulesDrifted, &a.claimSoon, &a.addressAssigned, &a.policiesChanged,
 	} {
 		*c = make(chan string, 1)
 	}

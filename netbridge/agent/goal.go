@@ -23,8 +23,10 @@ func goalOf(st peers.State) (g overlay.Goal, err error) {
 	if s.Relay.ID != "" && s.Relay.ID != st.ID && !hasRelay {
 		err = fmt.Errorf("the relay %s is not in the network: start its agent, or change relay of the fabric", s.Relay.ID)
 	}
+	vms := vmSubnets(st)
 	for _, id := range slices.Sorted(maps.Keys(st.Peers)) {
 		n := st.Peers[id]
+		n.CIDRs = append(slices.Clip(n.CIDRs), vms[id]...)
 		p := overlay.Peer{
 			Name: string(id), Host: n.Host, Endpoint: n.Endpoint, CIDRs: n.CIDRs, MAC: id.MAC(), Key: n.WG, MTU: n.MTU,
 		}

@@ -20,8 +20,8 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		return nil
 	}
 	e := &policy.Enforcer{
-		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge,
-		Changed: make(chan string, 1), Log: a.Log.Named("policies"), NameServer: a.Config.DNS.Address,
+		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge, VMs: a.localVMs,
+		Changed: a.policiesChanged, Log: a.Log.Named("policies"), NameServer: a.Config.DNS.Address,
 		ClusterDNS: func() []netip.Addr { return ptr.Deref(a.clusterDNS.Load(), nil) },
 	}
 	e.Report = func(err error) {

@@ -91,6 +91,7 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	}
 	if a.store != nil {
 		a.countAddresses()
+		a.setProblem("addresses of VMs", a.grantVMs())
 		a.setProblem("policies", a.reconcilePolicies())
 	}
 	a.reconcileDNS(ctx)
@@ -102,8 +103,8 @@ func (a *Agent) bridgeMAC() net.HardwareAddr { return ("bridge " + a.id).MAC() }
 
 func (a *Agent) ensureBridge() {
 	changed, err := bridge.Ensure(bridge.Config{
-		Name: a.Config.CNI.Bridge, MTU: a.state.Own.MTU, MAC: a.bridgeMAC(), Blocks: a.state.Own.CIDRs,
-		ExtraAddr: a.Config.DNS.Address,
+		Name: a.Config.CNI.Bridge, MTU: a.state.Own.MTU, MAC: a.bridgeMAC(), ExtraAddr: a.Config.DNS.Address,
+		Blocks: slices.Concat(a.state.Own.CIDRs, vmSubnets(a.state)[a.id]),
 	})
 	a.setProblem("bridge", err)
 	if changed {
@@ -117,6 +118,7 @@ func (a *Agent) ruleset(g overlay.Goal) guard.Rules {
 	r.PodSubnets, r.Relay = s.PodSubnets, s.Relay.ID == a.id
 	if a.store != nil {
 		r.Bridge, r.Local, r.NameServer = a.Config.CNI.Bridge, a.state.Own.CIDRs, a.Config.DNS.listenAddress()
+		r.VMs = vmSubnets(a.state)[a.id]
 	}
 	for _, p := range g.Peers {
 		if p.Path.Outward.IsValid() {

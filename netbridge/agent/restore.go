@@ -2,15 +2,12 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 
-	nomadapi "github.com/hashicorp/nomad/api"
-
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/internal/nomadwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
 
@@ -28,19 +25,7 @@ func (r *clientState) setAddresses(own fabric.Node) {
 
 // clientWith returns another Nomad client that has an address in its metadata, or "".
 func (a *Agent) clientWith(ctx context.Context, address netip.Prefix) (fabric.ID, error) {
-	ctx, cancel := context.WithTimeout(ctx, claimTimeout/3) // leaves time to claim the other addresses
-	defer cancel()
-	filter := fmt.Sprintf("%q in Meta and Meta[%[1]q] contains %q", netstore.AddressesMeta, address)
-	clients, _, err := a.Nomad.Nodes().List((&nomadapi.QueryOptions{Filter: filter}).WithContext(ctx))
-	if err != nil {
-		return "", fmt.Errorf("list Nomad's clients: %w", err)
-	}
-	for _, c := range clients {
-		if c.ID != a.id.Name() {
-			return fabric.ID(fabric.KindNomad + "/" + c.ID), nil
-		}
-	}
-	return "", nil
+	return nomadwatch.ClientWith(ctx, a.Nomad, address, a.id)
 }
 
 // forgetReplacedNodes removes each Kubernetes node from the peers that has no record, and whose addresses another

@@ -28,6 +28,8 @@ type Config struct {
 	Import         Import                `json:"import,omitempty"`
 	// NomadImports lists for each Kubernetes namespace the Nomad namespaces whose services it may import.
 	NomadImports map[string][]string `json:"nomadImports,omitempty"`
+	// VMAddressesPerNamespace is the number of addresses that the VMs of one namespace can keep.
+	VMAddressesPerNamespace *int `json:"vmAddressesPerNamespace,omitempty"`
 	// Hold is how long the controller delays the cleanup of vanished nodes and services. The delay applies only if
 	// Consul or the API server may have lost data, for example if most nodes vanish at once.
 	Hold metav1.Duration `json:"hold,omitempty"`
@@ -74,6 +76,7 @@ func (c *Config) Complete() {
 		config.SetDefault(&c.Export.Node, "k8s-"+c.Fabric)
 	}
 	config.SetDefault(&c.Hold.Duration, removal.DefaultHold)
+	config.SetDefault(&c.VMAddressesPerNamespace, new(32))
 	config.SetDefault(&c.Address, ":9478")
 	config.SetDefault(&c.LogLevel, "info")
 	config.SetDefault(&c.LogFormat, "text")
@@ -91,6 +94,9 @@ func (c *Config) Validate() error {
 	}
 	if len(c.NomadImports) > 0 && (c.Import.Disabled || c.Nomad.Disabled) {
 		invalid("nomadImports: it has no effect with import.disabled or nomad.disabled: remove one of them")
+	}
+	if n := c.VMAddressesPerNamespace; n != nil && *n < 0 {
+		invalid("vmAddressesPerNamespace: %d must not be negative", *n)
 	}
 	// The leader election derives its timeouts from the lease duration. A lease under 4 seconds would make them too
 	// short.

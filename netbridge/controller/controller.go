@@ -21,6 +21,7 @@ import (
 	discoverylisters "k8s.io/client-go/listers/discovery/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
+	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/election"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
@@ -131,7 +132,14 @@ func (c *Controller) tasks(factory informers.SharedInformerFactory,
 	}
 	hold := c.Config.Hold.Duration
 	publisher := &podPublisher{registry: reg, kube: c.Kube, metrics: c.metrics, log: c.Log.Named(taskPods)}
-	tasks = append(tasks, publisher.run)
+	vms := &vmAssigner{
+		registry: reg, kube: c.Kube, perNamespace: ptr.Deref(c.Config.VMAddressesPerNamespace, 0), recorder: recorder,
+		metrics: c.metrics, log: c.Log.Named(taskVMs),
+	}
+	if c.Config.Kubernetes.HasRecords() {
+		vms.nomad = c.Nomad
+	}
+	tasks = append(tasks, publisher.run, vms.run)
 	if !c.Config.Collect.Disabled {
 		collector := &collector{
 			registry: reg, nomad: c.Nomad, nodes: factory.Core().V1().Nodes().Lister(),

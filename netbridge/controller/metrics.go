@@ -11,6 +11,7 @@ const (
 	taskExport  = "export"
 	taskImport  = "import"
 	taskPods    = "pods"
+	taskVMs     = "vms"
 )
 
 // metrics are the controller's metrics. Their names start with netbridge_controller_.

@@ -76,6 +76,8 @@ type Node struct {
 	// Site names the network of a Nomad client. With [Settings.Relay], only clients of one site reach each other
 	// directly.
 	Site string `json:"site,omitempty"`
+	// RoutesVMs is false if the agent is too old to know the addresses that VMs keep.
+	RoutesVMs bool `json:"vms,omitempty"`
 }
 
 // Pods has the addresses in [Settings.PodSubnets] of the pods on each Kubernetes node. An address is listed only once.
@@ -84,7 +86,7 @@ type Pods map[ID][]netip.Addr
 // Equal reports whether all fields are equal.
 func (n Node) Equal(o Node) bool {
 	return n.Version == o.Version && slices.Equal(n.CIDRs, o.CIDRs) && n.Host == o.Host &&
-		n.Endpoint == o.Endpoint && n.MTU == o.MTU && n.WG == o.WG && n.Site == o.Site
+		n.Endpoint == o.Endpoint && n.MTU == o.MTU && n.WG == o.WG && n.Site == o.Site && n.RoutesVMs == o.RoutesVMs
 }
 
 // minMTU is the smallest MTU that works in practice. With a smaller MTU, DNS answers and TLS handshakes fail. IPv6

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -102,6 +103,8 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (c Changes, er
 	// The table of an earlier release has protected the connections until now. Those that are masqueraded are so on
 	// purpose, as for a NodePort, and would break without their conntrack entries.
 	takeover := now != "" && g.Applied == ""
+	// So has our own table, when a VM comes or goes.
+	takeover = takeover || now != "" && now == g.Applied && last != nil && !slices.Equal(last.rules.VMs, r.VMs)
 	if now == "" || now != g.Applied || input != g.Input {
 		// If the table differs from our last write, another program has changed it. But at startup (last == nil), a
 		// missing table is normal: a reboot deletes the table.

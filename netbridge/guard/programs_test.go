@@ -20,6 +20,7 @@ import (
 func clientRules() Rules {
 	r := rules()
 	r.Bridge, r.Local, r.PodSubnets = "nbr0", prefixes("10.77.0.0/30"), prefixes("172.20.0.0/16", "172.22.0.0/16")
+	r.VMs = prefixes("10.77.9.4/30")
 	r.NameServer = netip.MustParseAddrPort("169.254.20.53:293")
 	return r
 }

@@ -32,6 +32,8 @@ type Rules struct {
 	// Local are the pod address ranges of this Nomad client. Machines outside the pod network have no route to these
 	// ranges. So packets from a local pod to such a machine are masqueraded.
 	Local []netip.Prefix
+	// VMs are like Local, but move between the clients with the VMs that keep their address.
+	VMs []netip.Prefix
 	// Port is the UDP port of the overlay.
 	Port int
 	// Endpoints are the peer addresses that may send packets to Port.
@@ -53,7 +55,7 @@ const (
 	overlaySet = "overlay_ranges" // both of these sets
 	subnetSet  = "pod_subnets"    // PodSubnets
 	allSet     = "all_ranges"     // all of these sets
-	localSet   = "local_ranges"   // Local
+	localSet   = "local_ranges"   // Local and VMs
 	selfSet    = "self_pairs"     // see selfPairs
 )
 
@@ -62,11 +64,12 @@ const src, dst = nft.Source, nft.Destination
 // content returns the whole table, except for the set of peers.
 func (r Rules) content() nft.Table {
 	ranges := append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...)
+	local := slices.Concat(r.Local, r.VMs)
 	t := table
 	t.Sets = []nft.Set{
 		nft.Ranges(burstSet, r.Burst, r.Host), nft.Ranges(clusterSet, r.Cluster...), nft.Ranges(overlaySet, ranges...),
 		nft.Ranges(subnetSet, r.PodSubnets...), nft.Ranges(allSet, slices.Concat(ranges, r.PodSubnets)...),
-		nft.Ranges(localSet, r.Local...), selfPairs(r.Local),
+		nft.Ranges(localSet, local...), selfPairs(local),
 	}
 	// For speed, rules that apply to few packets are in separate chains, which most packets never enter.
 	chain := func(name string, rules ...nft.Rule) { t.Chains = append(t.Chains, nft.Chain{Name: name, Rules: rules}) }
@@ -88,6 +91,10 @@ func (r Rules) content() nft.Table {
 		// Prevent spoofing. A packet with a source address of the pod network must come from the overlay, the bridge or
 		// the loopback device.
 		arriving = append(arriving, nft.All(fromOutside, src.In(overlaySet), nft.Drop()))
+	}
+	if len(local) > 0 {
+		// A lost client can return with a VM whose address is on another client by now.
+		arriving = append(arriving, nft.All(nft.From(r.Bridge), src.NotIn(localSet), src.Within(r.Burst), nft.Drop()))
 	}
 	hook("arriving", filter, nftables.ChainHookPrerouting, raw, arriving...)
 	// This chain drops forged tunnel packets that the chain "outer" misses, such as a pod's broadcasts. Valid packets
@@ -119,6 +126,9 @@ func (r Rules) content() nft.Table {
 	hook("forwarded", filter, nftables.ChainHookForward, mangle, nft.All(nft.SYN(), nft.Jump("clamp")),
 		nft.All(port, dst.NotIn(overlaySet), nft.Goto("indirect")))
 	t.Chains = append(t.Chains, r.nameServerChains()...)
+	if len(r.VMs) > 0 {
+		t.Chains = append(t.Chains, r.quietChain())
+	}
 	return t
 }
 

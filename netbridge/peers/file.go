@@ -12,6 +12,7 @@ import (
 
 	"github.com/moby/sys/atomicwriter"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -23,6 +24,8 @@ type State struct {
 	Own      fabric.Node               `json:"own"`
 	Peers    map[fabric.ID]fabric.Node `json:"peers"`
 	Pods     fabric.Pods               `json:"pods,omitempty"`
+	// VMs has the addresses that VMs keep.
+	VMs vmaddress.Records `json:"vms,omitempty"`
 	// Servers are the addresses that a Nomad client needs outside the pod network, by role.
 	Servers map[string][]netip.Addr `json:"servers,omitempty"`
 }

@@ -46,6 +46,8 @@ type Enforcer struct {
 	// cluster's names. Both are optional.
 	NameServer netip.Addr
 	ClusterDNS func() []netip.Addr
+	// VMs, if set, returns the second address of each allocation whose VM keeps its address.
+	VMs func() map[string]netip.Addr
 	// Changed triggers a reconcile. Send any string when any program has changed nftables rules. The channel must have
 	// a buffer of size 1.
 	Changed chan string
@@ -163,6 +165,20 @@ func (e *Enforcer) nameServers() []netip.Addr {
 	return append([]netip.Addr{e.NameServer}, e.ClusterDNS()...)
 }
 
+// withVMs adds the addresses that VMs keep to those from the CNI plugin.
+func (e *Enforcer) withVMs(entries []ipam.Entry) []ipam.Entry {
+	if e.VMs == nil {
+		return entries
+	}
+	vms := e.VMs()
+	for _, entry := range entries {
+		if entry.Address = vms[entry.Owner.Container]; entry.Address.IsValid() {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
 // locals returns the assigned addresses.
 func (e *Enforcer) locals(ctx context.Context, have policytable.Gate) (locals []local, err error) {
 	entries, err := e.Store.Entries()
@@ -170,7 +186,7 @@ func (e *Enforcer) locals(ctx context.Context, have policytable.Gate) (locals []
 		return nil, err
 	}
 	allocations := map[any]bool{}
-	for _, entry := range entries {
+	for _, entry := range e.withVMs(entries) {
 		allocations[entry.Owner.Container] = true
 		locals = append(locals, local{entry, e.jobOf(ctx, entry.Owner.Container), have[entry.Address]})
 	}
@@ -190,7 +206,7 @@ func (e *Enforcer) locals(ctx context.Context, have policytable.Gate) (locals []
 func (e *Enforcer) whileAssigned(locals []local, gate policytable.Gate, write func() error) error {
 	return e.Store.Hold(func(entries []ipam.Entry) error {
 		owners := map[netip.Addr]ipam.Owner{}
-		for _, entry := range entries {
+		for _, entry := range e.withVMs(entries) {
 			owners[entry.Address] = entry.Owner
 		}
 		for _, l := range locals {

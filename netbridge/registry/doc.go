@@ -8,6 +8,8 @@
 //	netbridge/v1/<fabric>/pods/.keep             a marker: the controller has written all of pods/
 //	netbridge/v1/<fabric>/pods/k8s/<id>          the addresses of the node's pods, written by the controller
 //	netbridge/v1/<fabric>/seen/<kind>/<id>       the time of the node's last heartbeat
+//	netbridge/v1/<fabric>/vms/.keep              a marker: the controller has written all of vms/
+//	netbridge/v1/<fabric>/vms/10.77.9.6          the volume and the client of a VM's address, written by the controller
 //
 // Nodes claim blocks and addresses with check-and-set. Claims never expire: if one expired while
 // its node still had pods, two pods could get the same address. The controller releases the claims

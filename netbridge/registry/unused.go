@@ -21,7 +21,7 @@ func (r *Registry) pickUnused(ctx context.Context, q Request, blocks map[netip.P
 	hosts map[netip.Addr]owner) (node fabric.Node, ops, outdated []netstore.Op, err error) {
 	node = fabric.Node{
 		Version: fabric.Version, CIDRs: slices.Clone(q.PodCIDRs), Endpoint: q.Endpoint, MTU: q.MTU, WG: q.WG,
-		Site: q.Site,
+		Site: q.Site, RoutesVMs: true,
 	}
 	released := owner{Node: q.ID, State: Released, Since: time.Now().UTC().Truncate(time.Second)}
 	var unanswered error

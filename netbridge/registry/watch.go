@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -49,6 +50,8 @@ type Watcher struct {
 	Parts int
 	// Handle is called with each new list of nodes, always from the same goroutine.
 	Handle func(List)
+	// HandleVMs, if set, is called with each complete list of the addresses that VMs keep, from another goroutine.
+	HandleVMs func(vmaddress.Records)
 	// Health gets the result of each query to Consul: nil or an error. It must be safe for
 	// concurrent use.
 	Health func(error)
@@ -62,7 +65,15 @@ func (w *Watcher) Run(ctx context.Context) {
 		listing netstore.Listing
 	}
 	updates := make(chan update)
-	reconnected := w.ping(ctx, len(prefixes))
+	reconnected := w.ping(ctx, len(prefixes)+1)
+	if w.HandleVMs != nil {
+		quiet := &Watcher{Registry: w.Registry, Health: func(error) {}} // the watch of the nodes reports outages
+		go quiet.watch(ctx, vmsDir, reconnected[len(prefixes)], func(l netstore.Listing) {
+			if records, complete := parseVMs(l.Entries); complete && l.Incomplete == nil {
+				w.HandleVMs(records)
+			}
+		})
+	}
 	for i, prefix := range prefixes {
 		go w.watch(ctx, prefix, reconnected[i], func(l netstore.Listing) {
 			select {

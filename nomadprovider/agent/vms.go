@@ -19,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/hostdns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/sourcefilter"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/vmlink"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -192,6 +193,9 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 			return nil, err
 		}
 	}
+	if g := config.Guest; g != nil && g.Address.IsValid() {
+		config.Address = g.Address.String() // for probes and hooks
+	}
 	record := vm.Record{
 		Dir: a.runs.Dir, Name: name, Event: func(e agentapi.Event) { a.runs.event(name, e) },
 		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address, NameServers: config.NameServers,
@@ -266,6 +270,9 @@ func (a *Agent) serveGuest(ctx, vmCtx context.Context, p pod, g *agentapi.Guest)
 		return err
 	}
 	defer network.Close()
+	if err := vmlink.Await(ctx, network, g.Address); err != nil {
+		return err
+	}
 	if err := sourcefilter.ChangeMAC(network, mac); err != nil {
 		return err
 	}

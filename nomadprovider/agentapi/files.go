@@ -2,6 +2,7 @@ package agentapi
 
 import (
 	"encoding/json"
+	"net/netip"
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
@@ -100,6 +101,8 @@ type Guest struct {
 	Servers []string `json:"servers,omitempty"`
 	// Searches are the pod's DNS search domains.
 	Searches []string `json:"searches,omitempty"`
+	// Address is the one that the VM keeps. If it is zero, the guest gets the address from CNI.
+	Address netip.Addr `json:"address,omitzero"`
 }
 
 // Image is a disk image at a URL or in a container image.

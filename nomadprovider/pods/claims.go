@@ -38,7 +38,7 @@ func (p *pass) mayHaveRun() bool {
 func (p *pass) forClaims() podclaims.Pod {
 	return podclaims.Pod{
 		Pod: p.pod, VM: p.driver == translate.DriverQemu, Profile: &p.profile, Entry: p.entry, Alloc: p.alloc,
-		MayHaveRun: p.mayHaveRun(),
+		MayHaveRun: p.mayHaveRun(), Address: p.admitted.Address,
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
@@ -111,6 +112,7 @@ func (c *Controller) sendFiles(
 		}
 	}
 	offerNewJob(f.VM)
+	podaddress.Describe(f.VM, p.admitted.Address)
 	f, size, err := c.writer.Fit(ctx, p.pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
 		c.once.FailedMount(p.pod, err.Error())

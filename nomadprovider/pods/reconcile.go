@@ -156,6 +156,7 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	}
 	step(c.evaluateAgain(ctx, p))
 	step(c.syncSize(ctx, p))
+	step(0, c.routeAddress(ctx, p))
 	step(c.syncProjection(ctx, p))
 	step(c.reportDone(ctx, p))
 	step(c.repeatInit(ctx, p))

@@ -53,6 +53,9 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if !ready {
 		return 0, nil
 	}
+	if ready, err := c.admitAddress(ctx, p, result.Job); !ready || err != nil {
+		return 0, err
+	}
 	holder, verdict := c.claims.Check(p.forClaims())
 	if verdict.Wait {
 		message, retry := c.claims.Wait(p.forClaims(), verdict)

@@ -51,6 +51,9 @@ func (c *Controller) observe(p *pass) {
 	if address == "" && missing && !p.knowsAddress() {
 		address = p.containers.FirstAddress()
 	}
+	if kept := p.admitted.Address; kept.IsValid() && address+n.Address != "" {
+		address = kept.String() // the guest does not use the one from CNI
+	}
 	if address != "" && address != n.Address {
 		a.NetworkStatus, p.alloc = &api.AllocNetworkStatus{Address: address, DNS: n.DNS}, &a
 	}

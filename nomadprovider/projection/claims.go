@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -23,7 +24,8 @@ func (obj *object) setStorage(x any) (changed bool) {
 	}
 	if v != nil && obj.volume != nil {
 		changed = changed || !equality.Semantic.DeepEqual(v.Spec, obj.volume.Spec) ||
-			v.Annotations[localpv.Moving] != obj.volume.Annotations[localpv.Moving]
+			v.Annotations[localpv.Moving] != obj.volume.Annotations[localpv.Moving] ||
+			vmaddress.Of(v) != vmaddress.Of(obj.volume)
 	} else {
 		changed = changed || v != obj.volume
 	}
@@ -68,6 +70,21 @@ func (o *Objects) Claims(pod *corev1.Pod) map[string]translate.Claim {
 		out[name] = c
 	}
 	return out
+}
+
+// Volume returns the PersistentVolume that is bound to a claim of a pod, or nil. The caller must not change it.
+func (o *Objects) Volume(pod *corev1.Pod, claimName string) *corev1.PersistentVolume {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	c := o.watched[refOf(pod, claim, claimName)]
+	if c == nil || c.claim == nil {
+		return nil
+	}
+	v := o.watched[refOf(pod, volume, c.claim.Spec.VolumeName)]
+	if v == nil || v.volume == nil || v.volume.Spec.ClaimRef == nil || v.volume.Spec.ClaimRef.UID != c.claim.UID {
+		return nil
+	}
+	return v.volume
 }
 
 // pendingReason returns why a claim cannot be used yet, or "". The messages are the kubelet's

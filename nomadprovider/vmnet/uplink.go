@@ -8,6 +8,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/vmlink"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 )
 
 // uplink is the configuration of the device that CNI has created.
@@ -34,6 +37,9 @@ func findUplink() (*uplink, error) {
 	for _, l := range links {
 		if a := l.Attrs(); a.Flags&net.FlagLoopback != 0 || a.Name == bridgeName || a.Name == tapName {
 			continue
+		}
+		if kept, ok := vmlink.Granted(l); ok {
+			return &uplink{link: l, address: netip.PrefixFrom(kept, vmaddress.Bits), gateway: kept.Prev()}, nil
 		}
 		addresses, err := netlink.AddrList(l, netlink.FAMILY_V4)
 		if err != nil {

@@ -39,7 +39,8 @@ type Suspend struct {
 	Guest string `json:"guest"`
 	// Disks are the paths of the other claims' disks, absolute or relative to the task's directory.
 	Disks []string `json:"disks,omitempty"`
-	// DHCP is the MAC of the network card whose address changes with the pod, or empty.
+	// DHCP is the MAC of the network card whose address changes with the pod, or empty. If the VM keeps its address, a
+	// space and that address follow, as a CIDR. A guest that has it already does not ask again.
 	DHCP string `json:"dhcp,omitempty"`
 	// UserMAC is the MAC that this card has in the network user. It is set if the pod has not asked for tap itself. For a
 	// memory with that MAC, nomad-kubelet then gives the pod another job.

@@ -58,6 +58,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
+  # Give addresses to the root volumes of VMs. The policy netbridge-volumes allows no other change.
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [list, watch, patch]
   # Watch exported and imported Services, and create Services in namespaces that import them.
   - apiGroups: [""]
     resources: [services]
@@ -86,6 +90,39 @@ subjects:
   - kind: ServiceAccount
     name: netbridge-controller
     namespace: kube-system
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: netbridge-volumes
+  labels:
+    app.kubernetes.io/name: netbridge
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [persistentvolumes]}
+  matchConditions:
+    - name: netbridge-controller
+      expression: request.userInfo.username.matches("^system:serviceaccount:[^:]+:netbridge-controller$")
+  validations:
+    - message: netbridge may change only the annotations with the address of a VM
+      expression: >-
+        object.spec == oldObject.spec && object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        [object, oldObject].all(v, v.metadata.?annotations.orValue({}).all(k,
+        k.startsWith("nomad-kubelet.io/vm-address-") ||
+        object.metadata.?annotations[?k] == oldObject.metadata.?annotations[?k]))
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: netbridge-volumes
+  labels:
+    app.kubernetes.io/name: netbridge
+spec:
+  policyName: netbridge-volumes
+  validationActions: [Deny]
 ---
 # Leader election.
 apiVersion: rbac.authorization.k8s.io/v1

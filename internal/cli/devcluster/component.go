@@ -23,6 +23,7 @@ const (
 	Consul            = "consul"
 	Netbridge         = "netbridge"
 	OnPremNetbridge   = "netbridge-on-prem"
+	NetController     = "netbridge-controller"
 	KubeProxy         = "kube-proxy"
 	OnPremKubeProxy   = "kube-proxy-on-prem"
 	CoreDNS           = "coredns"
@@ -31,11 +32,11 @@ const (
 // components lists all components. [Cluster.Down] stops them in reverse order.
 var components = []string{
 	Etcd, APIServer, ControllerManager, Scheduler, Consul, DockerContainerd, Docker, Nomad, NomadClient, NomadKubelet,
-	Containerd, Kubelet, OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, KubeProxy, MetricsServer,
+	Containerd, Kubelet, OnPremNetbridge, OnPremKubeProxy, CoreDNS, Netbridge, NetController, KubeProxy, MetricsServer,
 }
 
 // programNames maps the name of a component to the name of its program, if the two differ.
-var programNames = map[string]string{OnPremNetbridge: "netbridge", OnPremKubeProxy: "kube-proxy"}
+var programNames = map[string]string{OnPremNetbridge: "netbridge", NetController: "netbridge", OnPremKubeProxy: "kube-proxy"}
 
 // component is a process of the cluster.
 type component struct {
@@ -85,6 +86,8 @@ func (c *Cluster) component(name string) (component, error) {
 		return component{c.netbridgeCommand, c.netbridgeReady(name), ""}, nil
 	case OnPremNetbridge:
 		return component{c.onPremNetbridgeCommand, c.netbridgeReady(name), ""}, nil
+	case NetController:
+		return component{c.netControllerCommand, func(context.Context) error { return nil }, ""}, nil
 	case KubeProxy:
 		node := func() (string, error) { return c.firstNode(), nil }
 		return c.kubeProxy(name, node, func(cmd command) (command, error) { return cmd, nil }), nil

@@ -75,6 +75,11 @@ func (c *Cluster) joinNomad(ctx context.Context) error {
 	if err := c.Start(ctx, Netbridge); err != nil {
 		return err
 	}
+	if c.opts.hasNetController() {
+		if err := c.Start(ctx, NetController); err != nil {
+			return err
+		}
+	}
 	err := c.step("pod network on Nomad", func() (string, error) {
 		if c.inPodNetwork(ctx) == nil {
 			return "ready", nil

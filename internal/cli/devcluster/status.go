@@ -32,6 +32,7 @@ func (c *Cluster) enabledComponents() []string {
 			name == NomadKubelet && (c.opts.NoNomadKubelet || c.opts.NoNomad),
 			(name == Containerd || name == Kubelet) && !c.opts.OnPremNode,
 			slices.Contains(podNetworkComponents, name) && !c.opts.PodNetwork,
+			name == NetController && !c.opts.hasNetController(),
 			name == Consul && c.opts.NoConsul,
 			name == MetricsServer && !c.Running(name): // started only by StartMetricsServer
 		default:

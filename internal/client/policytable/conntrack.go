@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endConnections deletes the conntrack entries from and to an address, also those through a Service. The library would
+// EndConnections deletes the conntrack entries from and to an address, also those through a Service. The library would
 // read the entries of all pods for that, and open a socket for each deletion.
-func endConnections(address netip.Addr) error {
+func EndConnections(address netip.Addr) error {
 	const filter, bySource = 25, 1 // CTA_FILTER and CTA_FILTER_F_CTA_IP_SRC
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
 	if err != nil {

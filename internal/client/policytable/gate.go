@@ -130,7 +130,7 @@ func Isolate(bridge string, address netip.Addr) error {
 	if err := t.commit(); err != nil {
 		return err
 	}
-	return endConnections(address)
+	return EndConnections(address)
 }
 
 // Try tests whether the kernel has what the table needs. It changes nothing.
@@ -144,7 +144,7 @@ func Try() error {
 	}
 	t.writeChains(fixedChains("none"), comment("none"))
 	t.do(func(c *nftables.Conn) { c.DelTable(t.table) })
-	return errors.Join(t.commit(), endConnections(marker))
+	return errors.Join(t.commit(), EndConnections(marker))
 }
 
 // WriteQueued writes a table that has a netfilter queue in place of the program. It serves the released functions of

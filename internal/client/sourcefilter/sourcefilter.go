@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/vmlink"
 )
 
 const (
@@ -45,7 +46,7 @@ func Add(pod *netdial.Namespace, device string, address netip.Addr) error {
 }
 
 // ChangeMAC makes the filter accept mac, the MAC address of a VM's guest, instead of the pod's MAC address. It does
-// nothing if the pod has no filter.
+// nothing if the pod has no filter. If the VM keeps its address, that replaces the one from CNI.
 func ChangeMAC(pod *netdial.Namespace, mac net.HardwareAddr) error {
 	var link netlink.Link
 	var addresses []netlink.Addr
@@ -62,6 +63,9 @@ func ChangeMAC(pod *netdial.Namespace, mac net.HardwareAddr) error {
 	filters, err := netlink.FilterList(host, netlink.HANDLE_MIN_INGRESS)
 	if !slices.ContainsFunc(filters, func(f netlink.Filter) bool { return f.Attrs().Handle == handle }) {
 		return err
+	}
+	if kept, ok := vmlink.Granted(link); ok {
+		return write(host.Index, kept, mac)
 	}
 	return write(host.Index, netip.AddrFrom4([4]byte(addresses[0].IP.To4())), mac)
 }

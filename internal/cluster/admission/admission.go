@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/netip"
 	"path"
 	"slices"
 	"strings"
@@ -49,6 +50,8 @@ type Record struct {
 	CDs int `json:"cds,omitempty"`
 	// Volumes has the volume of each claim, by the name of the claim.
 	Volumes map[string]Volume `json:"volumes,omitempty"`
+	// Address is the one that the VM keeps, or zero.
+	Address netip.Addr `json:"address,omitzero"`
 
 	// rootMAC is set for a VM with a root volume whose job has no record; see [FromJob].
 	rootMAC []byte
@@ -136,6 +139,14 @@ func (r Record) store(job *api.Job) {
 	data, _ := json.Marshal(r) // cannot fail for this type
 	// Nomad would expand ${...} when it passes the metadata to the tasks.
 	job.SetMeta(Meta, strings.ReplaceAll(string(data), "$", `\u0024`))
+}
+
+// SetAddress sets [Record.Address] in a job from [Admit].
+func SetAddress(job *api.Job, address netip.Addr) error {
+	r, err := Parse(job.Meta[Meta])
+	r.Address = address
+	r.store(job)
+	return err
 }
 
 // Parse reads the value of [Meta].

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -88,6 +89,10 @@ func backupOf(next corev1.PersistentVolume) *corev1.PersistentVolume {
 	data, _ := json.Marshal(next) // API types always marshal
 	note := Note(next.Name+backupSuffix, annBackup, data)
 	note.Labels = site.Of(next.Labels).Labels()
+	if address := vmaddress.Of(&next).Address; address.IsValid() {
+		metav1.SetMetaDataLabel(&note.ObjectMeta, vmaddress.Key, vmaddress.StandIn)
+		note.Annotations[vmaddress.Assigned] = address.String()
+	}
 	return note
 }
 

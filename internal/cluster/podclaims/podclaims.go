@@ -4,6 +4,7 @@
 package podclaims
 
 import (
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,8 @@ type Pod struct {
 	Alloc *api.Allocation
 	// MayHaveRun is true if the allocation may have used its volumes.
 	MayHaveRun bool
+	// Address is the one that a VM keeps, or zero.
+	Address netip.Addr
 }
 
 // Keeper keeps the reservations of claims. All exported fields are required.

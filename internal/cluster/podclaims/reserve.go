@@ -27,7 +27,11 @@ func NeedsFiles(job allocs.Job, vm bool) bool { return vm || job.Layout >= trans
 
 // holder returns the reservation that a pod needs.
 func (k *Keeper) holder(p Pod) (h reservation.Holder, usable bool) {
-	return reservation.OfPod(p.Pod, p.VM, k.Claims(p.Pod))
+	h, usable = reservation.OfPod(p.Pod, p.VM, k.Claims(p.Pod))
+	if p.Address.IsValid() {
+		h.Uses = append(h.Uses, reservation.UseOfAddress(p.Address))
+	}
+	return h, usable
 }
 
 // Check returns whether and where a pod without an allocation may run. It is requeued when that can change.

@@ -13,6 +13,7 @@
 package reservation
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
@@ -46,6 +47,8 @@ const (
 	NomadCSI Kind = "nomadCSI"
 	// Mounted is mounted by the agent.
 	Mounted Kind = "mounted"
+	// Address is no volume, but the address that a VM keeps. It is reserved like a disk that all clients can reach.
+	Address Kind = "address"
 )
 
 // Use is how a pod uses a volume.
@@ -150,6 +153,11 @@ func useOf(name string, c translate.Claim, source *corev1.Volume) Use {
 		u.Scope = OneClient
 	}
 	return u
+}
+
+// UseOfAddress returns the use of the address that a VM keeps.
+func UseOfAddress(a netip.Addr) Use {
+	return Use{Volume: "address " + a.String(), Kind: Address, Scope: OnePod}
 }
 
 func nomadVolume(id string) string { return "nomad." + id }

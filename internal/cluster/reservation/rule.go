@@ -36,7 +36,9 @@ func judge(h Holder, others []Holder) Verdict {
 				continue
 			}
 			reason := fmt.Sprintf("claim %s/%s is %s and in use by %s", h.Namespace, u.Claim, rule, nameFor(h, other))
-			if rule == "ReadWriteOncePod" { // upstream's storage suite looks for the kubelet's words
+			if u.Kind == Address {
+				reason = u.Volume + " is still in use by " + nameFor(h, other)
+			} else if rule == "ReadWriteOncePod" { // upstream's storage suite looks for the kubelet's words
 				reason = "volume uses the ReadWriteOncePod access mode and is already in use by another pod: " + reason
 			}
 			switch {

@@ -22,10 +22,10 @@ var (
 		"Namespace": {"consul-export", "consul-import"},
 		"Service": {"consul-export", "consul-import", "consul-port", "consul-service", "consul-tag",
 			"nomad-import", "nomad-port", "nomad-tag"},
-		"Pod": strings.Fields(`affinities constraints image-checksum sandbox-network vm-cds vm-cmdline vm-cpu-topology
-			vm-definition vm-disk-bus vm-firmware vm-firmware-vars vm-hugepages vm-image-path vm-initrd vm-kernel vm-network
-			vm-network-card vm-network-config vm-on-stop vm-pci-devices vm-ready vm-root-volume vm-screen vm-ssh-keys vm-tpm
-			vm-user-data vm-user-data-from`),
+		"Pod": strings.Fields(`affinities constraints image-checksum sandbox-network vm-address vm-cds vm-cmdline
+			vm-cpu-topology vm-definition vm-disk-bus vm-firmware vm-firmware-vars vm-hugepages vm-image-path vm-initrd
+			vm-kernel vm-network vm-network-card vm-network-config vm-on-stop vm-pci-devices vm-ready vm-root-volume
+			vm-screen vm-ssh-keys vm-tpm vm-user-data vm-user-data-from`),
 	}
 	labels = map[string][]string{
 		"Namespace":             {"network-policies=ignore", "run=always", "run=never", "run=sandbox"},

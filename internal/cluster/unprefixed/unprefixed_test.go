@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	deploykubernetes "github.com/nomad-kubelet/nomad-kubelet/deploy/kubernetes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 )
 
 // TestMissingPrefixes in test/e2e compares what the policy and this package make of the names.
@@ -28,6 +29,9 @@ func TestNoAnnotationIsForgotten(t *testing.T) {
 		"Pod": {"translate"}, "Service": {"netbridge/controller", "internal/contract/nomadimport"},
 	} {
 		var want, files []string
+		if kind == "Pod" {
+			want = []string{strings.TrimPrefix(vmaddress.Key, prefix)}
+		}
 		for _, dir := range dirs {
 			found, _ := filepath.Glob("../../../" + dir + "/*.go")
 			files = append(files, found...)

@@ -7,7 +7,7 @@ import "strconv"
 type Version int
 
 // Current is the version of this agent. A new feature raises it, unless it has been raised since the last release.
-const Current = 6
+const Current = 7
 
 // A Feature is the first version that can do something.
 type Feature int
@@ -35,6 +35,9 @@ const (
 	SecondMachine = 6 // VMs of the second definition
 	Strays        = 6 // kills containers that Nomad has given up
 	Reservations  = 6 // keeps those of claims
+
+	// Since the fourth release
+	KeptAddress = 7 // gives a guest the address that its VM keeps
 )
 
 // Parse reads the value in a client's metadata.

@@ -48,7 +48,7 @@ func keyOf(name string) string {
 	switch dir, rest, _ := strings.Cut(name, "."); {
 	case rest == "keep":
 		return dir + "/.keep"
-	case dir == "blocks", dir == "hosts": // the other dots belong to an address
+	case dir == "blocks", dir == "hosts", dir == "vms": // the other dots belong to an address
 		return dir + "/" + rest
 	}
 	return strings.Replace(name, ".", "/", 2)

@@ -27,7 +27,7 @@ spec:
       expression: >-
         {"nomad-netbridge": "(blocks|hosts|nodes[.]nomad|seen[.]nomad)",
         "netbridge-agent": "(blocks|hosts|nodes[.]k8s|seen[.]k8s)",
-        "netbridge-controller": "(blocks|hosts|nodes[.]nomad|nodes[.]k8s|seen|pods)"}[variables.account]
+        "netbridge-controller": "(blocks|hosts|nodes[.]nomad|nodes[.]k8s|seen|pods|vms)"}[variables.account]
     - name: meta
       expression: 'dyn(object == null ? oldObject.metadata : object.metadata)'
     - name: keys

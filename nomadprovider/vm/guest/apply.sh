@@ -2,8 +2,9 @@
 # Applies the archive that was unpacked at $1. It updates the files of volumes. If
 # $2 is boot, it also mounts the volumes and disks, and starts the guest program and
 # the command. It writes errors to stderr. After a resume, $3 is the time, and $4 is
-# the MAC of the card that needs a new address, or empty.
-from=$1 when=$2 now=$3 mac=$4
+# the MAC of the card that needs a new address, or empty. If the VM keeps its address,
+# that follows after a space.
+from=$1 when=$2 now=$3 mac=${4% *} kept=${4#* }
 base=/run/nomad-kubelet
 status=0 count=0 order= failure= ungrown=
 
@@ -160,6 +161,7 @@ umask 022
 [ -z "$now" ] || date -s "@$now" >/dev/null || fail 'setting the clock failed'
 for card in /sys/class/net/*; do
 	[ -n "$mac" ] && [ -e "$card/device" ] && [ "$(cat "$card/address")" = "$mac" ] || continue
+	ip -4 addr show dev "${card##*/}" 2>/dev/null | grep -q -F "inet $kept " && continue
 	renew "${card##*/}" >/dev/null 2>&1 || echo 'nomad-kubelet: renewing the address failed' >/dev/console
 done
 # Without ACPI's sleep states, Linux still sleeps by itself (s2idle), and qemu does
