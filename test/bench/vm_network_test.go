@@ -47,7 +47,7 @@ func BenchmarkVMNetwork(b *testing.B) {
 	servers := []guestServer{
 		tc.startGuestServer(b, ns, translate.VMNetworkTap, program), tc.startGuestServer(b, ns, translate.VMNetworkUser, program),
 	}
-	const size = 64e6
+	const size = 32e6
 	for _, load := range []struct {
 		name                    string
 		callers, each, up, down int
@@ -55,8 +55,8 @@ func BenchmarkVMNetwork(b *testing.B) {
 	}{
 		{"MB/s into a guest", 1, 1, size, 1, size / 1e6},
 		{"MB/s out of a guest", 1, 1, 0, size, size / 1e6},
-		{"connections a second, 1 caller", 1, 500, 0, 1, 500},
-		{"connections a second, 16 callers", 16, 64, 0, 1, 16 * 64},
+		{"connections a second, 1 caller", 1, 200, 0, 1, 200},
+		{"connections a second, 16 callers", 16, 32, 0, 1, 16 * 32},
 		{"connections a second, 1,500 at once", 1500, 1, 0, 1, 1500},
 	} {
 		var rates [2][]float64
@@ -64,8 +64,10 @@ func BenchmarkVMNetwork(b *testing.B) {
 		for range *vmRounds {
 			for i, s := range servers {
 				start := time.Now()
-				failed[i] += failures(load.callers, load.each, func() error { return s.call(load.up, load.down) })
-				rates[i] = append(rates[i], load.amount/time.Since(start).Seconds())
+				n := failures(load.callers, load.each, func() error { return s.call(load.up, load.down) })
+				failed[i] += n
+				done := load.amount * (1 - float64(n)/float64(load.callers*load.each))
+				rates[i] = append(rates[i], done/time.Since(start).Seconds())
 			}
 		}
 		result := func(i int) string {
