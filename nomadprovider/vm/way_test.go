@@ -32,7 +32,7 @@ type linuxVM struct {
 }
 
 // waitsForStop is the command of a [linuxVM].
-const waitsForStop = `trap 'echo bye >/dev/last; exit 7' TERM; touch /tmp/begun; while :; do sleep 1 & wait; done`
+const waitsForStop = `trap 'echo && echo bye >/dev/last; exit 7' TERM; touch /tmp/begun; while :; do sleep 1 & wait; done`
 
 // bootLimit limits a wait that can include a boot. Beside other tests, an emulated Linux takes over a minute for that.
 const bootLimit = 5 * time.Minute
@@ -274,6 +274,8 @@ func TestWithoutGuestProgram(t *testing.T) {
 	v.startAgent()
 	v.await(writes)
 
+	t.Log("the command can write after a logout on the console")
+	v.await(`exec 5>/dev/ttyS0 2>&-; kill -9 $(ps -o pid,args | awk '$2 == "-/bin/sh" { print $1 }'); sleep 1; ! echo >&5`)
 	succeed(t, v.Stop(t.Context(), false))
 	v.wantEnd()
 }

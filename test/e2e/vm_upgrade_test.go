@@ -134,6 +134,9 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 
 	must(t, h.Stop(t.Context(), devcluster.NomadKubelet))
 	install(binDir(), "nomad-kubelet")
+	settings, err := os.ReadFile(h.ConfigFile())
+	must(t, err)
+	must(t, os.WriteFile(h.ConfigFile(), append(settings, "defaultVMNetwork: tap\n"...), 0o644)) // the memory has user
 	h.start(t, devcluster.NomadKubelet)
 	await(t, h.kube, create(t, h.kube, ns, vmPod("new")), 3*time.Minute, "ready", ready)
 	// The client's CPU model does not apply to a saved memory. The refusal shows that the allowlist is in force.
@@ -149,6 +152,7 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 	if bootAt(resumed, "resumed") != savedBoot {
 		t.Error("the suspended VM has booted")
 	}
+	awaitEvent(t, h.kube, resumed, "NetworkKept")
 	suspend(resumed, "saved")
 	// The memory of that release also fits the latest machine, as on shared storage.
 	latest := start("latest", "saved", func(p *corev1.Pod) { mountClaim("data")(p); definition("2")(p) })
