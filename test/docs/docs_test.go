@@ -22,7 +22,9 @@ func read(t *testing.T, path string) string {
 // literals returns all string literals of the product, without comments and tests.
 func literals(t *testing.T) string {
 	var all strings.Builder
-	for _, dir := range []string{"translate", "cmd/*", "internal/*", "internal/*/*", "nomadprovider/*", "netbridge/*"} {
+	for _, dir := range []string{
+		"translate", "cmd/*", "internal/*", "internal/*/*", "internal/*/*/*", "nomadprovider/*", "netbridge/*",
+	} {
 		files, _ := filepath.Glob("../../" + dir + "/*.go")
 		for _, file := range files {
 			if strings.HasSuffix(file, "_test.go") {
