@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
@@ -21,10 +19,7 @@ var rolls = flag.Int("rolls", 2, "in TestSharing, how often the database is repl
 func TestSharing(t *testing.T) {
 	s := newRelease(t, "")
 	s.startStockWith(t, devcluster.Options{Clients: 3, NoConsul: true, VMImage: true})
-	archive := t.TempDir() + "/disk.tar"
-	must(t, tarball.WriteToFile(archive, tag(t, "example.com/disk:1"),
-		imageOfFiles(t, map[string]string{"disk/demo.img": devcluster.VMImageDir + "/demo.img"})))
-	must(t, s.LoadImages(t.Context(), archive))
+	s.loadDemoDisk(t)
 	const noQemu = "rm /usr/bin/qemu-system-x86_64"
 	for i, m := range s.Machines() {
 		s.shOn(t, m, fmt.Sprintf("printf 'client {\nmemory_total_mb = %d\ncpu_total_compute = %d\n}\n' >/etc/nomad.d/size.hcl\n",
