@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/routes"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
 )
 
@@ -67,7 +68,8 @@ func (a *Agent) grantVMs() error {
 	return a.store.Hold(func(entries []ipam.Entry) (errs error) {
 		for _, e := range entries {
 			if address, ok := local[e.Owner.Container]; ok {
-				if err := a.grant(e.Owner.Netns, address); err != nil && e.Owner.HasNetns() {
+				err := a.grant(e.Owner.Netns, address)
+				if err != nil && e.Owner.HasNetns() && !routes.DeviceNotFound(err) { // otherwise, the pod is ending
 					errs = errors.Join(errs, fmt.Errorf("give %s to allocation %s: %w", address, e.Owner.Container, err))
 				}
 			}
