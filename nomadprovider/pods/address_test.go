@@ -1,32 +1,44 @@
 package pods
 
 import (
-	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-func TestVMWithoutAddressSaysWhy(t *testing.T) {
-	for agent, want := range map[int]string{
-		agentversion.KeptAddress - 1: "an agent of Node n is of an earlier release",
-		agentversion.KeptAddress:     "controller has not answered yet",
-	} {
-		r := newClaimFixture(t)
-		pod := r.createWithClaim("p", true, false)
-		pod.Annotations = map[string]string{vmaddress.Key: vmaddress.Keep, translate.AnnotationVMRootVolume: "data"}
-		r.waitForObjects(pod)
-		p := r.unregistered(pod)
-		p.driver, p.profile.Agent = translate.DriverQemu, agent
-		if ready, err := r.admitAddress(ctx, p, &api.Job{}); ready || err != nil {
-			t.Fatalf("agent %d: got %t and error %v", agent, ready, err)
+// runningAt is an agent whose only container runs at an address.
+type runningAt struct {
+	Agents
+	address string
+}
+
+func (r runningAt) Runs(_ string, names []string) (map[string]agentapi.Run, bool) {
+	return map[string]agentapi.Run{names[0]: {Run: podruns.Run{Started: time.Now(), Address: r.address}}}, true
+}
+
+// A running pod gets its address from the agent if its allocation has none.
+func TestAddressFromRecord(t *testing.T) {
+	c := &Controller{agents: podagents.Complete(runningAt{address: "10.0.0.7"})}
+	for fromNomad, want := range map[string]string{"": "10.0.0.7", "10.0.0.8": "10.0.0.8"} {
+		a := &api.Allocation{
+			ClientStatus: api.AllocClientStatusRunning, NetworkStatus: &api.AllocNetworkStatus{Address: fromNomad},
+			TaskStates: map[string]*api.TaskState{"c": {State: "running"}},
 		}
-		if got := r.read(pod).Status.ContainerStatuses[0].State.Waiting.Message; !strings.Contains(got, want) {
-			t.Errorf("agent %d: got %q, want %q", agent, got, want)
+		p := &pass{
+			pod:   &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}},
+			alloc: a, entry: allocs.Entry{Allocs: []*api.Allocation{a}}, driver: translate.DriverDocker,
+		}
+		c.observe(p)
+		if got := p.alloc.NetworkStatus.Address; got != want {
+			t.Errorf("with %q from Nomad: got %q, want %q", fromNomad, got, want)
 		}
 	}
 }
