@@ -138,20 +138,21 @@ func (v *vmAssigner) recordOf(pv *corev1.PersistentVolume, user vmaddress.User) 
 	return vmaddress.Record{Cluster: v.cluster, Volume: pv.Name, Namespace: claim.Namespace, User: user}
 }
 
-// release deletes this cluster's records whose volume is gone, or has the record of another address.
+// release deletes this cluster's records whose volume is gone, or names another address. A volume without one may be
+// about to get that of its record, unless another volume names it.
 func (v *vmAssigner) release(ctx context.Context, all *registry.VMAddresses, volumes []*corev1.PersistentVolume) error {
-	named, replaced := map[string]netip.Addr{}, map[netip.Addr]bool{}
+	named, wanted, replaced := map[string]netip.Addr{}, map[netip.Addr]bool{}, map[netip.Addr]bool{}
 	for _, pv := range volumes {
 		switch state := vmaddress.Of(pv); state.Label {
 		case vmaddress.Keep:
-			named[pv.Name] = state.Address
+			named[pv.Name], wanted[state.Address] = state.Address, true
 		case vmaddress.StandIn:
 			replaced[state.Address] = true
 		}
 	}
 	for a, r := range all.Records {
 		current, exists := named[r.Volume]
-		if r.Cluster != v.cluster || replaced[a] || exists && (current == a || all.Records[current].Volume != r.Volume) {
+		if r.Cluster != v.cluster || replaced[a] || current == a || exists && !current.IsValid() && !wanted[a] {
 			continue
 		}
 		if err := all.Delete(ctx, a); err != nil {
@@ -169,7 +170,7 @@ func (v *vmAssigner) assign(ctx context.Context, all *registry.VMAddresses, pv *
 	for a, r := range all.Records {
 		if r.Volume == pv.Name && r.Cluster == v.cluster {
 			if a != vmaddress.Of(pv).Address {
-				return v.answer(ctx, pv, vmaddress.Assigned, a.String())
+				return v.offer(ctx, pv, a)
 			}
 			if err := all.Delete(ctx, a); err != nil { // a machine has its block
 				return err
@@ -198,19 +199,33 @@ func (v *vmAssigner) assign(ctx context.Context, all *registry.VMAddresses, pv *
 	} else if !a.IsValid() {
 		return refuse("burstCIDR has no free block: delete the root volume of another VM, or remove a Nomad client")
 	}
+	return v.offer(ctx, pv, a)
+}
+
+// offer tells a volume its address. A request that was refused may have outlived its pod, so it is only deleted. A pod
+// that still waits then asks again.
+func (v *vmAssigner) offer(ctx context.Context, pv *corev1.PersistentVolume, a netip.Addr) error {
+	if vmaddress.Of(pv).Refused != "" {
+		return v.answer(ctx, pv, "", "")
+	}
 	return v.answer(ctx, pv, vmaddress.Assigned, a.String())
 }
 
-// answer sets one of the annotations of a volume, and deletes the others.
+// answer sets one of the annotations of a volume, and deletes the others. Without a key, it also deletes the label.
 func (v *vmAssigner) answer(ctx context.Context, pv *corev1.PersistentVolume, key, value string) error {
 	former := pv.Annotations[vmaddress.Assigned]
-	if pv.Annotations[key] == value && former == "" {
-		return nil
-	}
+	labels := map[string]any{}
 	notes := map[string]any{vmaddress.Assigned: nil, vmaddress.Refused: nil, vmaddress.UsedBy: nil}
-	notes[key] = value
+	switch {
+	case key == "":
+		labels[vmaddress.Key] = nil
+	case pv.Annotations[key] == value && former == "":
+		return nil
+	default:
+		notes[key] = value
+	}
 	patch, _ := json.Marshal(map[string]any{ // has only strings
-		"metadata": map[string]any{"resourceVersion": pv.ResourceVersion, "annotations": notes},
+		"metadata": map[string]any{"resourceVersion": pv.ResourceVersion, "labels": labels, "annotations": notes},
 	})
 	_, err := v.kube.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {

@@ -47,6 +47,8 @@ func TestAddressesOfVMs(t *testing.T) {
 		for name, test := range map[string]func(*vmLab){
 			"limits": (*vmLab).limits, "interruptions": (*vmLab).interruptions, "restores": (*vmLab).restores,
 			"old agent": (*vmLab).oldAgent, "second cluster": (*vmLab).secondCluster,
+			"restored block": (*vmLab).restoredBlock, "restored address": (*vmLab).restoredAddress,
+			"trial restore": (*vmLab).trialRestore, "abandoned request": (*vmLab).abandonedRequest,
 		} {
 			t.Run(store.Name()+"/"+name, func(t *testing.T) {
 				l := &vmLab{T: t, store: store, volumes: kube.CoreV1().PersistentVolumes(), vmAssigner: vmAssigner{
@@ -54,7 +56,9 @@ func TestAddressesOfVMs(t *testing.T) {
 				}}
 				l.settings = fabric.Settings{BurstCIDR: netip.MustParsePrefix("10.77.0.0/27"), BlockBits: 29}
 				l.settings.Complete()
-				for _, pv := range l.list() {
+				left, err := l.volumes.List(t.Context(), metav1.ListOptions{})
+				l.must(nil, err)
+				for _, pv := range left.Items {
 					l.remove(pv.Name)
 				}
 				l.emptyStore()
@@ -129,6 +133,12 @@ func (l *vmLab) refused(name, why string) {
 	}
 }
 
+// askAgain is what a waiting pod does when the reason for its refusal has gone.
+func (l *vmLab) askAgain(name string) {
+	l.must(nil, l.pass(l.Context(), l.list()))
+	l.must(podaddress.Ask(l.Context(), l.kube, l.get(name)))
+}
+
 func (l *vmLab) join(blocks int, held ...netip.Prefix) fabric.Node {
 	node, err := l.registry.Claim(l.Context(), registry.Request{
 		ID: "nomad/a", Settings: l.settings, Blocks: blocks, Held: held, MTU: 1450, Endpoint: netip.MustParseAddr("192.0.2.1"),
@@ -146,6 +156,7 @@ func (l *vmLab) limits() {
 	l.refused("c1", "burstCIDR has no free block")
 	l.remove("c1")
 	l.remove("a1")
+	l.askAgain("a3")
 	if got := l.join(4); !got.Equal(client) {
 		l.Errorf("a client has taken the blocks of VMs: %v", got)
 	}
@@ -233,6 +244,7 @@ func (l *vmLab) oldAgent() {
 	l.add("a1", "")
 	l.refused("a1", "machine nomad/a is of an earlier release")
 	l.join(1)
+	l.askAgain("a1")
 	l.address("a1")
 }
 

@@ -46,15 +46,18 @@ type VMAddresses struct {
 	store    netstore.Store
 	settings fabric.Settings
 	usedBy   func(context.Context, netip.Prefix) (fabric.ID, error)
-	keys     map[string]netstore.Entry
-	blocks   map[netip.Prefix]owner
-	complete bool
+	// users has the answers of usedBy, which is not called again after an error.
+	users     map[netip.Prefix]fabric.ID
+	usedByErr error
+	keys      map[string]netstore.Entry
+	blocks    map[netip.Prefix]owner
+	complete  bool
 }
 
 // VMAddresses reads the addresses. usedBy is like [Request.UsedBy], but required.
 func (r *Registry) VMAddresses(ctx context.Context,
 	usedBy func(context.Context, netip.Prefix) (fabric.ID, error)) (v *VMAddresses, err error) {
-	v = &VMAddresses{store: r.store, usedBy: usedBy}
+	v = &VMAddresses{store: r.store, usedBy: usedBy, users: map[netip.Prefix]fabric.ID{}}
 	if v.settings, err = r.Settings(ctx); err != nil {
 		return nil, err
 	}
@@ -67,11 +70,15 @@ func (r *Registry) VMAddresses(ctx context.Context,
 }
 
 // Put claims the block of an address, and writes its record. It returns false if the address belongs to another volume,
-// to a machine, or to no block.
+// to a machine, or to no block. Another cluster with the same volume keeps the record until a later VM uses it here,
+// because a rebuilt cluster looks like the trial of a restore.
 func (v *VMAddresses) Put(ctx context.Context, a netip.Addr, record vmaddress.Record) (bool, error) {
 	old, taken := v.Records[a]
 	if taken && old.Volume != record.Volume || !v.settings.BurstCIDR.Contains(a) {
 		return false, nil
+	}
+	if taken && old.Cluster != record.Cluster && old.Created >= record.Created {
+		record = old
 	}
 	if ours, err := v.claim(ctx, v.blockOf(a)); !ours || old == record {
 		return ours, err
@@ -158,14 +165,23 @@ func (v *VMAddresses) claimed() []netip.Prefix {
 	})
 }
 
-// claim claims a block if it is free, and reports whether it belongs to the VMs.
+// claim claims a block if it is free, and reports whether it belongs to the VMs. A restore can bring back their claim
+// of a block that a client has by now, so the store's word is not enough.
 func (v *VMAddresses) claim(ctx context.Context, block netip.Prefix) (bool, error) {
 	o, used := v.blocks[block]
-	if used && o.State != Released {
-		return o.Node == vmsOwner, nil
+	if used = used && o.State != Released; used && o.Node != vmsOwner {
+		return false, nil
 	}
-	if user, err := v.usedBy(ctx, block); user != "" || err != nil {
-		return false, err
+	if _, asked := v.users[block]; !asked && v.usedByErr == nil {
+		v.users[block], v.usedByErr = v.usedBy(ctx, block)
+	}
+	switch {
+	case v.users[block] != "":
+		return false, nil
+	case used: // VMs can still move while usedBy fails
+		return true, nil
+	case v.usedByErr != nil:
+		return false, v.usedByErr
 	}
 	if err := v.store.Write(ctx, setOwner(blockKey(block), ofVMs(Active), o.version)); err != nil {
 		return false, fmt.Errorf("claim block %s: %w", block, err)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -53,6 +55,15 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass, job *api.Job) (r
 	return false, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, pending))
 }
 
+// keptAddress returns the address that a VM was admitted with. Without a job, only the pod's status has it.
+func (c *Controller) keptAddress(pod *corev1.Pod) netip.Addr {
+	entry, registered := c.jobs.Get(pod.UID)
+	if a, _ := netip.ParseAddr(pod.Status.PodIP); !registered && vmaddress.Valid(a) && podaddress.Claim(pod) != "" {
+		return a
+	}
+	return c.admitted(pod, entry.Job).Address
+}
+
 // routeAddress brings the address of a VM to its allocation, once that has the reservation.
 func (c *Controller) routeAddress(ctx context.Context, p *pass) error {
 	address := p.admitted.Address
@@ -64,7 +75,9 @@ func (c *Controller) routeAddress(ctx context.Context, p *pass) error {
 	case pv == nil || holder.Allocation != p.alloc.ID:
 		return nil
 	case vmaddress.Of(pv).Address == address:
-		return podaddress.Route(ctx, c.Kube, pv, address, vmaddress.User{Client: p.alloc.NodeID, Allocation: p.alloc.ID})
+		return podaddress.Route(ctx, c.Kube, pv, address, vmaddress.User{
+			Client: p.alloc.NodeID, Allocation: p.alloc.ID, Created: time.Unix(0, p.alloc.CreateTime).Unix(),
+		})
 	case !p.anyStarted():
 		return c.withdraw(ctx, p)
 	}

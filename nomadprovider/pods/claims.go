@@ -45,7 +45,7 @@ func (p *pass) forClaims() podclaims.Pod {
 // loadLedger tells the Keeper about the jobs from before this leader.
 func (c *Controller) loadLedger(ctx context.Context) {
 	c.claims.Load(ctx, podclaims.Existing{
-		UIDs: c.jobs.UIDs, Admit: c.loadRecord, Lost: c.lostPods,
+		UIDs: c.jobs.UIDs, Admit: c.loadRecord, Lost: c.lostPods, Address: c.keptAddress,
 		IsVM: func(pod *corev1.Pod) bool { return c.driver(pod) == translate.DriverQemu },
 	})
 }

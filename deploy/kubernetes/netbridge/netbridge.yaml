@@ -105,13 +105,14 @@ spec:
     - name: netbridge-controller
       expression: request.userInfo.username.matches("^system:serviceaccount:[^:]+:netbridge-controller$")
   validations:
-    - message: netbridge may change only the annotations with the address of a VM
+    - message: netbridge may change only the label and the annotations with the address of a VM
       expression: >-
-        object.spec == oldObject.spec && object.metadata.?labels == oldObject.metadata.?labels &&
+        object.spec == oldObject.spec &&
         object.metadata.?finalizers == oldObject.metadata.?finalizers &&
         object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
-        [object, oldObject].all(v, v.metadata.?annotations.orValue({}).all(k,
-        k.startsWith("nomad-kubelet.io/vm-address-") ||
+        [object, oldObject].all(v, v.metadata.?labels.orValue({}).all(k, k == "nomad-kubelet.io/vm-address" ||
+        object.metadata.?labels[?k] == oldObject.metadata.?labels[?k]) &&
+        v.metadata.?annotations.orValue({}).all(k, k.startsWith("nomad-kubelet.io/vm-address-") ||
         object.metadata.?annotations[?k] == oldObject.metadata.?annotations[?k]))
 ---
 apiVersion: admissionregistration.k8s.io/v1

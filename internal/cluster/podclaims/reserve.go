@@ -27,7 +27,11 @@ func NeedsFiles(job allocs.Job, vm bool) bool { return vm || job.Layout >= trans
 
 // holder returns the reservation that a pod needs.
 func (k *Keeper) holder(p Pod) (h reservation.Holder, usable bool) {
-	h, usable = reservation.OfPod(p.Pod, p.VM, k.Claims(p.Pod))
+	return reservationOf(p, k.Claims(p.Pod))
+}
+
+func reservationOf(p Pod, claims map[string]translate.Claim) (h reservation.Holder, usable bool) {
+	h, usable = reservation.OfPod(p.Pod, p.VM, claims)
 	if p.Address.IsValid() {
 		h.Uses = append(h.Uses, reservation.UseOfAddress(p.Address))
 	}

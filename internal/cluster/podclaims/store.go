@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -100,8 +101,10 @@ type Existing struct {
 	// Lost returns the pods that have lost their job, each with the ID of its client, or "" if that is unknown.
 	Lost func() map[*corev1.Pod]string
 	// IsVM may guess, until Admit has read what the pod was admitted with.
-	IsVM  func(*corev1.Pod) bool
-	Admit func(context.Context, *corev1.Pod, allocs.Job) error
+	IsVM func(*corev1.Pod) bool
+	// Address returns the address that a VM keeps, if any. It also needs Admit, unless the job is lost.
+	Address func(*corev1.Pod) netip.Addr
+	Admit   func(context.Context, *corev1.Pod, allocs.Job) error
 }
 
 // Load finds the reservations from before this leader. Pods without claims do not wait for that.
@@ -180,7 +183,7 @@ func (k *Keeper) addUnrecorded(ctx context.Context, jobs Existing, holders map[t
 		if err != nil {
 			return err
 		}
-		h, _ := reservation.OfPod(pod, jobs.IsVM(pod), claims[pod.Namespace])
+		h, _ := reservationOf(Pod{Pod: pod, VM: jobs.IsVM(pod), Address: jobs.Address(pod)}, claims[pod.Namespace])
 		h.Client, h.Allocation = client, translate.AllocID(&pod.Status)
 		holders[pod.UID] = h
 		k.place(pod.UID, placed{namespace: k.Namespaces[0]})
@@ -200,7 +203,7 @@ func (k *Keeper) addUnrecorded(ctx context.Context, jobs Existing, holders map[t
 		} else {
 			claims, listErr := boundClaims()
 			err = errors.Join(listErr, jobs.Admit(ctx, pod, entry.Job))
-			h, _ = reservation.OfPod(pod, jobs.IsVM(pod), claims[pod.Namespace])
+			h, _ = reservationOf(Pod{Pod: pod, VM: jobs.IsVM(pod), Address: jobs.Address(pod)}, claims[pod.Namespace])
 		}
 		if err != nil {
 			return err

@@ -5,7 +5,9 @@
 package vmaddress
 
 import (
+	"fmt"
 	"net/netip"
+	"strconv"
 	"strings"
 )
 
@@ -39,10 +41,13 @@ type User struct {
 	// Client is the ID of the Nomad client.
 	Client     string `json:"client,omitempty"`
 	Allocation string `json:"allocation,omitempty"`
+	// Created is when Nomad's servers have made the allocation, in Unix seconds. It decides between two clusters that
+	// have the same volume.
+	Created int64 `json:"created,omitempty"`
 }
 
 // String returns the value for [UsedBy].
-func (u User) String() string { return u.Client + "/" + u.Allocation }
+func (u User) String() string { return fmt.Sprintf("%s/%s/%d", u.Client, u.Allocation, u.Created) }
 
 // State is what a PersistentVolume says about its address.
 type State struct {
@@ -70,8 +75,9 @@ func Of(v Volume) State {
 		s.Address = a
 	}
 	const longest = 128 // two UUIDs have 72 characters
-	if client, allocation, ok := strings.Cut(notes[UsedBy], "/"); ok && len(notes[UsedBy]) <= longest {
-		s.User = User{client, allocation}
+	if parts := strings.SplitN(notes[UsedBy], "/", 3); len(parts) == 3 && len(notes[UsedBy]) <= longest {
+		created, _ := strconv.ParseInt(parts[2], 10, 64)
+		s.User = User{parts[0], parts[1], created}
 	}
 	return s
 }
