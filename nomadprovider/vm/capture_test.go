@@ -321,7 +321,9 @@ func pretendDisk(t *testing.T) (v *testVM, volume string) {
 	qemu.PID, qemu.Control = os.Getpid(), true
 	succeed(t, os.WriteFile(volume+"/disk.img", nil, 0o600))
 	v.lastQemu.Store(qemu)
-	v.process.Store(v.newProcess(t.Context(), qemu))
+	p := v.newProcess(t.Context(), qemu)
+	close(p.started)
+	v.process.Store(p)
 	return v, volume
 }
 

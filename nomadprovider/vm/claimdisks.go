@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/livedisk"
@@ -50,8 +51,15 @@ func (v *VM) growsLater() bool {
 func (v *VM) Capture(
 	ctx context.Context, volumes []string, create func() (*os.File, error),
 ) ([]volumetar.Overlay, volumeapi.Moment, error) {
+	const longestResume = 5 * time.Minute
 	if p := v.takenOver(ctx); p != nil {
-		return p.disks.Capture(ctx, volumes, create)
+		select {
+		case <-p.started: // a copy that came first would hold up the start, and with it the check for a full disk
+			return p.disks.Capture(ctx, volumes, create)
+		case <-ctx.Done():
+			return nil, volumeapi.Moment{}, context.Cause(ctx)
+		case <-time.After(longestResume):
+		}
 	}
 	return nil, volumeapi.Moment{}, errors.New("the VM does not run: wait for its start, or stop its pod")
 }

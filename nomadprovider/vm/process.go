@@ -26,10 +26,12 @@ type process struct {
 	supervisor *supervisor
 	disks      *livedisk.Disks
 	memory     *savedmemory.Memory
+	// started is closed after [VM.runGuest].
+	started chan struct{}
 }
 
 func (v *VM) newProcess(ctx context.Context, qemu *qemuproc.Process) *process {
-	p := &process{Machine: machine.New(ctx, machine.Config{
+	p := &process{started: make(chan struct{}), Machine: machine.New(ctx, machine.Config{
 		Process: qemu, Dir: v.files(), Limits: &v.limits, Events: v.events, Log: v.log,
 		Suspends: func() bool { m, _ := v.machine(); return suspends(m) },
 	})}
@@ -56,6 +58,7 @@ func (v *VM) takeOver(p *process) {
 				v.log.Warn("starting guest failed, retrying", "error", v.reportStart(err))
 			}
 		}
+		close(p.started)
 		running.Go(p.disks.Tend)
 		running.Go(p.RaiseBacklogs)
 		p.KeepRunning()

@@ -49,8 +49,11 @@ func (s *supervisor) run() {
 		return
 	}
 	e := Exit{Port: s.machine.Dir.Path(vmspec.ExitPort), File: s.machine.Dir.Path(vmspec.Exit), Log: s.machine.Log}
+	var forwarding sync.WaitGroup
+	defer forwarding.Wait()
+	forward := sync.OnceFunc(func() { forwarding.Go(func() { s.forwardStop(ctx, e) }) })
 	for {
-		err := s.follow(ctx, e)
+		err := s.follow(ctx, e, forward)
 		if !timeutil.Sleep(ctx, retryPause) {
 			return
 		}
@@ -60,7 +63,8 @@ func (s *supervisor) run() {
 	}
 }
 
-func (s *supervisor) follow(ctx context.Context, e Exit) error {
+// follow ends with qemu or its connection. It calls mayEnd once qemu would outlive the guest.
+func (s *supervisor) follow(ctx context.Context, e Exit, mayEnd func()) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -69,7 +73,7 @@ func (s *supervisor) follow(ctx context.Context, e Exit) error {
 	if err := m.OutliveGuest(ctx); err != nil {
 		return err
 	}
-	all.Go(func() { s.forwardStop(ctx, e) })
+	mayEnd()
 	all.Go(func() { e.watchReport(ctx) })
 	var warn sync.Once
 	all.Go(func() {

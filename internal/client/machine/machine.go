@@ -80,7 +80,8 @@ func (m *Machine) phase(ctx context.Context, q monitor.Monitor) (Phase, error) {
 	status, err := q.Status(ctx)
 	var stored Marks
 	if err == nil && status != monitor.Running { // the volume's storage may hang
-		stored = Marks{Suspends: m.Suspends(), Saved: m.Dir.Has(diskfile.SavedFile)}
+		stored.Suspends = m.Suspends()
+		stored.Saved = stored.Suspends && stalled(status) && m.Dir.Has(diskfile.SavedFile)
 	}
 	return Derive(status, stored), err
 }

@@ -30,10 +30,14 @@ type Marks struct {
 	Saved bool
 }
 
+// stalled reports whether qemu's command stop leaves a status as it is.
+func stalled(status monitor.Status) bool {
+	return status == monitor.IOError || status == monitor.Asleep
+}
+
 // Derive returns the phase. It needs nothing that an agent would lose at its restart.
 func Derive(status monitor.Status, stored Marks) Phase {
-	stalled := status == monitor.IOError || status == monitor.Asleep // qemu's command stop does not change these
-	if stored.Suspends && (status == monitor.Paused || stalled && stored.Saved) {
+	if stored.Suspends && (status == monitor.Paused || stalled(status) && stored.Saved) {
 		return Saving
 	}
 	switch status {

@@ -17,6 +17,10 @@ import (
 // These limits are for the bytes of a message, and for the characters of qemu's text in an error.
 const maxMessage, maxError = 1 << 20, 500
 
+// These limits are for the bytes of other messages since the last answer: without a request, and during one. A guest can
+// cause events at will, and [redialPause] turns the first limit into a rate.
+const idleNoise, maxNoise = 1 << 20, 8 << 20
+
 type request struct {
 	Execute   string `json:"execute"`
 	Arguments Args   `json:"arguments,omitempty"`
@@ -59,7 +63,7 @@ func newConnection(owner context.Context, socket net.Conn, e *events) *connectio
 func (c *connection) read(from io.Reader, e *events) error {
 	in := &io.LimitedReader{R: from}
 	messages := json.NewDecoder(in)
-	for greeted := false; ; greeted = true {
+	for greeted, noise := false, 0; ; greeted = true {
 		var got message
 		in.N = maxMessage
 		begin := messages.InputOffset()
@@ -69,13 +73,19 @@ func (c *connection) read(from io.Reader, e *events) error {
 		} else if err != nil {
 			return err
 		}
-		if id := c.awaited.Load(); !greeted || id != nil && got.ID == *id {
+		id := c.awaited.Load()
+		if !greeted || id != nil && got.ID == *id {
 			if greeted {
 				c.awaited.Store(nil)
 			}
 			c.answers <- got
-		} else if err := e.add(got.Event, int(messages.InputOffset()-begin)); err != nil {
-			return err
+			noise = 0
+			continue
+		}
+		e.add(got.Event)
+		const smallest = 64 // each message takes some time
+		if noise += max(int(messages.InputOffset()-begin), smallest); noise > maxNoise || id == nil && noise > idleNoise {
+			return fmt.Errorf("qemu has sent %d MiB of other messages", noise>>20)
 		}
 	}
 }

@@ -2,10 +2,8 @@ package monitor
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"golang.org/x/time/rate"
 
@@ -24,12 +22,8 @@ const (
 	JobChanged Event = "JOB_STATUS_CHANGE"
 )
 
-// The limits for the bytes of the messages that are no answers: at once, and in a second.
-const noiseBurst, noiseRate = 8 << 20, 256 << 10
-
 // events has no queue: it counts events, and a watcher then asks qemu for the state.
 type events struct {
-	noise    *rate.Limiter
 	mu       sync.Mutex
 	counts   map[Event]int
 	watchers map[chan struct{}][]Event
@@ -37,18 +31,13 @@ type events struct {
 
 func newEvents() events {
 	return events{
-		noise:    rate.NewLimiter(noiseRate, noiseBurst),
 		counts:   map[Event]int{Stopped: 0, FellAsleep: 0, WasReset: 0, PoweredOff: 0, Crashed: 0, JobChanged: 0},
 		watchers: map[chan struct{}][]Event{},
 	}
 }
 
 // add takes a message that is no answer.
-func (e *events) add(event Event, bytes int) error {
-	const smallest = 64 // each message takes some time
-	if !e.noise.AllowN(time.Now(), max(bytes, smallest)) {
-		return fmt.Errorf("qemu has sent more than %d MiB of other messages", noiseBurst>>20)
-	}
+func (e *events) add(event Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if _, kept := e.counts[event]; kept {
@@ -59,7 +48,6 @@ func (e *events) add(event Event, bytes int) error {
 			wake(watcher)
 		}
 	}
-	return nil
 }
 
 func (e *events) wakeAll() {

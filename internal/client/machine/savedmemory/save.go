@@ -2,7 +2,9 @@ package savedmemory
 
 import (
 	"errors"
+	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
@@ -16,13 +18,13 @@ var ErrNotSaved = errors.New("the memory is not saved")
 // Suspend saves the memory and ends qemu, unless the guest ends by itself. It needs the rank [machine.Suspend].
 func (m *Memory) Suspend(root *vmspec.Root) error {
 	var unflushed error
-	phase, err := m.machine.AwaitPhase()
+	phase, err := m.awaitPhase()
 	switch phase {
 	case machine.DiskFull:
 		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
 	case machine.Running:
 		unflushed = m.guest.Flush()
-		phase, err = m.machine.AwaitPhase()
+		phase, err = m.awaitPhase()
 	}
 	if err != nil {
 		return err
@@ -52,6 +54,16 @@ func (m *Memory) Suspend(root *vmspec.Root) error {
 	}
 	<-m.machine.Context().Done() // no other operation may follow
 	return nil
+}
+
+// awaitPhase asks until qemu answers or ends, because nobody repeats a suspend. After a stall, the queue of qemu's
+// socket can be full.
+func (m *Memory) awaitPhase() (machine.Phase, error) {
+	for {
+		if phase, err := m.machine.AwaitPhase(); err == nil || !timeutil.Sleep(m.machine.Context(), time.Second) {
+			return phase, err
+		}
+	}
 }
 
 // save stops the guest and saves its memory. It repeats an interrupted save.
@@ -106,7 +118,14 @@ func (m *Memory) giveUpSave(cause error) error {
 
 // Abort kills qemu during a save, when its monitors do not respond.
 func (m *Memory) Abort() error {
-	if !m.dir.Has(diskfile.SavedFile) {
+	found := make(chan bool, 1)
+	go func() { found <- m.dir.Has(diskfile.SavedFile) }()
+	var saved bool
+	select {
+	case saved = <-found:
+	case <-time.After(time.Second): // the volume's storage hangs
+	}
+	if !saved {
 		m.events.Warn(reasonFailedSuspend, "The grace period has ended before the VM's memory was saved, so the next pod "+
 			"boots from the disk: raise terminationGracePeriodSeconds")
 	}
