@@ -11,15 +11,20 @@ import (
 	"k8s.io/utils/lru"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
 
-// Nomad does not try an unplaced job again when a driver recovers. And if it does try again and fails, it keeps the
-// first reason, on which [Controller.withdrawIfRoom] depends. So the controller asks for new evaluations.
+// Nomad does not try an unplaced job again when a driver recovers, or when a CSI volume becomes free. And if it does try
+// again and fails, it keeps the first reason, on which [Controller.withdrawIfRoom] depends. So the controller asks for
+// new evaluations.
 
 const (
 	// evaluationInterval is the longest time between two evaluations of an unplaced job, and evaluationPause the shortest.
 	evaluationInterval, evaluationPause = 5 * time.Minute, 2 * time.Second
+	// claimedInterval replaces evaluationInterval while a CSI volume is taken. Nomad can free it seconds after the end of
+	// its last user.
+	claimedInterval = 15 * time.Second
 	// evaluationRate limits the evaluations of a namespace in a second. All together get twice as many.
 	evaluationRate = 20
 )
@@ -69,7 +74,11 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 		return 0, nil
 	}
 	c.waitForClients(uid)
-	now, pause := c.newEvaluation(), evaluationInterval
+	interval := evaluationInterval
+	if assume.CSIClaimed.In(p.entry.Unplaced) {
+		interval = claimedInterval
+	}
+	now, pause := c.newEvaluation(), interval
 	last := c.evaluations.update(uid, func(e *evaluation) {
 		if e.at.IsZero() {
 			e.at = now.at
@@ -91,7 +100,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 		}
 	}
 	c.evaluations.swap(uid, now)
-	return evaluationInterval, nil
+	return interval, nil
 }
 
 // lacksVerdict reports whether a job has neither an allocation nor a reason, and may never get one. That happens to a

@@ -3,6 +3,7 @@ package pods
 import (
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
@@ -27,6 +28,23 @@ func TestUnplacedJobIsEvaluatedOnATimer(t *testing.T) {
 	step(ended)
 	step(unplaced)
 	r.wantRequests()
+}
+
+// The client of the volume's last user can unmount it after the evaluation of the next job.
+func TestJobWithClaimedVolumeIsEvaluatedSoon(t *testing.T) {
+	const evaluate = "PUT job/" + jobID + "/evaluate"
+	r := newFixture(t)
+	r.nomad.answer(evaluate, http.StatusOK, "{}")
+	pod, unplaced := r.pod(nil), allocs.Entry{
+		Job: podJob(), Unplaced: `1 clients filtered by constraint "CSI volume a has exhausted its available writer claims"`,
+	}
+	for range 2 {
+		r.clock.Step(r.must(r.evaluateAgain(ctx, r.newPass(pod, unplaced, true))))
+	}
+	r.wantRequests(evaluate)
+	if got := r.clock.Since(epoch); got > time.Minute {
+		t.Errorf("two waits took %s", got)
+	}
 }
 
 func TestSecondJobWithoutVerdictIsEvaluatedSoon(t *testing.T) {

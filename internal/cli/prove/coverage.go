@@ -62,6 +62,7 @@ var coverage = map[string]cover{
 	"ShortOfMemory":     {Reason: "needs a client that is exactly full; the tests of package room have one"},
 	"ShortOfDisk":       {Reason: "needs a client that is exactly full; the tests of package room have one"},
 	"CSIVolumeAt":       {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
+	"CSIClaimed":        {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
 	"HiddenAllocation":  {Reason: "needs a second token and namespace; TestClientToken has them"},
 	"NoCSIMount":        {Reason: "needs a CSI plugin in Nomad that fails"},
 	"ImageCollection":   {Reason: "Nomad collects an image only after image_delay, which is a day"},

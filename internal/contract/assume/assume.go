@@ -126,6 +126,8 @@ var (
 	Lost = Phrases{"is lost"}
 	// Migrated is in the DesiredDescription of an allocation after a drain or `nomad alloc stop`.
 	Migrated = Phrases{"migrated"}
+	// CSIClaimed is in the reason why a job is not placed while another allocation has its CSI volume.
+	CSIClaimed = Phrases{"available writer claims"}
 )
 
 // The keys of DimensionExhausted. A dry run counts a client only for the first of them that applies.
