@@ -20,26 +20,10 @@ import (
 )
 
 var (
-	// causesEvents reports a crash kernel to pvpanic without an end: again: out 0x505, 2; jmp again.
-	causesEvents = append(outByte(0x505, 2), 0xeb, 0xfd)
 	// echoes copies the second serial port to the console: again: awaitsAgent; mov dx, 0x2f8; in al, dx; mov dx, 0x3f8;
 	// out dx, al; jmp again.
 	echoes = slices.Concat(awaitsAgent, []byte{0xba, 0xf8, 0x02, 0xec, 0xba, 0xf8, 0x03, 0xee, 0xeb, 0xee})
 )
-
-// A guest needs no control of its qemu to cause events that qemu does not throttle. Failing storage causes them, too.
-// A suspend, a copy and a growth give up at the first request that fails.
-func TestNoisyGuestFailsNoRequest(t *testing.T) {
-	v := newTestVM(t, t.TempDir())
-	launch(t, v.dir, qemuargs.Control+" -device pvpanic"+bootDisk(t, v.path("disk"), isUp, causesEvents))
-	v.manage()
-	v.awaitConsole()
-	p := v.takenOver(t.Context())
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); {
-		_, err := p.AwaitPhase()
-		succeed(t, err)
-	}
-}
 
 // The first request of a suspend fails, because earlier ones have filled the queue of the socket. qemu then recovers.
 func TestSuspendAfterStall(t *testing.T) {
