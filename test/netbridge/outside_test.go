@@ -106,6 +106,11 @@ func (s outsideScene) loadBalancers() {
 	s.balancer("back", "on-nomad", back)
 	nomadPod, own := s.inPod(s.onNomad), s.onNomad.Status.PodIP+"/32"
 	s.arrives("a pod on Nomad that calls a LoadBalancer", nomadPod, edge, "80", own)
+	// Without a rule on the node, the call takes the default route and is masqueraded. That route leads to the client,
+	// whose own kube-proxy can be faster, and then answers.
+	eventually(s.T, "rule of the node's kube-proxy", 20*time.Second, func() bool {
+		return strings.Contains(s.onNode("nft list map ip kube-proxy service-ips"), back+" ")
+	})
 	s.arrives("a regular pod that calls a LoadBalancer", s.inPod(s.inCluster), back, "80", s.inCluster.Status.PodIP+"/32")
 
 	// The machine has no default route, which would give its own calls their first source address.
