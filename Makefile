@@ -45,8 +45,8 @@ help-all:
 .PHONY: demo
 demo: COMMANDS = ./cmd/nomad-kubelet{,-agent,-runtime} $(if $(NET),./cmd/netbridge ./cmd/netbridge-ipam)
 demo: programs $(if $(NET),network-programs) $(if $(SANDBOX),bin/runsc)
-demo: ## Start a local cluster and run the examples [NET=1: with the pod network, SANDBOX=1: with gVisor]
-	bin/nomad-kubelet dev demo $(if $(NET),--pod-network) $(if $(SANDBOX),--sandbox)
+demo: ## Start a local cluster and run the examples [NET=1: with the pod network, SANDBOX=1: with gVisor and VM pods]
+	bin/nomad-kubelet dev demo $(if $(NET),--pod-network) $(if $(SANDBOX),--sandbox --vm-pods)
 
 .PHONY: demo-container
 demo-container: $(if $(SANDBOX),bin/runsc)

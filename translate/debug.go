@@ -29,10 +29,10 @@ func (b *builder) debugs(c *container) bool { return b.debugCopy || ephemeral(b.
 func (b *builder) checkSharedProcesses() {
 	const field = "spec.shareProcessNamespace"
 	switch {
-	case !isTrue(b.pod.Spec.ShareProcessNamespace) || b.ownAddress() && !b.sandboxed():
+	case !isTrue(b.pod.Spec.ShareProcessNamespace) || b.ownAddress():
 	case b.debugCopy:
-		b.note(field, "has no effect in a sandbox or in the client's network: each container sees only its own processes")
-	case !b.ownAddress():
+		b.note(field, "has no effect in the client's network: each container sees only its own processes")
+	default:
 		b.reject(field, "requires a pod that does not use the client's network")
 	}
 }

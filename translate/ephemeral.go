@@ -60,9 +60,10 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 		b.reject(c.path, "ephemeral containers require driver docker, but the pod runs on driver %s", b.runtime.Driver)
 		return b.result()
 	}
-	if b.sandboxed() || hasSandbox(alloc.Job) { // the configuration may have changed since the pod's start
-		b.reject(c.path, "a sandboxed pod cannot have ephemeral containers, because %s: use kubectl exec, "+
-			"or kubectl debug with --copy-to and --container", oneAtATime)
+	// The configuration may have changed since the pod's start.
+	if own := hasKernel(alloc.Job); own != b.ownKernel() || hasSandbox(alloc.Job) != (own && b.sandboxed()) {
+		b.reject(c.path, "the pod is the sandbox of an earlier release, or its class has changed, so no container can "+
+			"join it: use kubectl exec, or create the pod again")
 		return b.result()
 	}
 	b.newEphemeralJob(c, alloc)
@@ -77,6 +78,9 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.finishTask(c)
 	b.checkTask(c)
 	b.checkVerbatim(c)
+	if b.ownKernel() {
+		b.checkSandboxed(c, new(firstSet(pod.Spec.SecurityContext)))
+	}
 	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
 	if mountsHostPath {
 		// Mounting a host path requires the Docker driver's option volumes.enabled. Add a constraint, so that the user
@@ -118,7 +122,7 @@ func (b *builder) newSideJob(name, description, client string) {
 func (b *builder) joinNamespaces(c *container, target, allocID string) {
 	pause := "container:" + assume.SandboxName(allocID)
 	switch spec := &b.pod.Spec; {
-	case spec.HostPID || b.hasInputs(): // the runtime joins the namespace, because Nomad 2.0.4 refuses pid_mode
+	case spec.HostPID || b.hasInputs() || b.ownKernel(): // the runtime joins the namespace, because Nomad 2.0.4 refuses pid_mode
 	case b.sharesPID():
 		c.config["pid_mode"] = pause
 	case target != "":

@@ -113,7 +113,7 @@ func (b *builder) ephemeralInputs() {
 			continue
 		}
 		c := &container{Container: Ephemeral(b.pod, ec.Name), inputs: ContainerInputs{Ephemeral: true}}
-		if ec.TargetContainerName != "" && !b.sharesPID() && !b.pod.Spec.HostPID {
+		if ec.TargetContainerName != "" && !b.sharesPID() && !b.pod.Spec.HostPID && !b.ownKernel() {
 			c.inputs.Target = TaskName(ec.TargetContainerName)
 		}
 		b.withInputs(c, b.variables)

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -58,6 +59,7 @@ type builder struct {
 	// Caches that keep the time linear.
 	mountsByVolume map[string][]corev1.VolumeMount
 	podPlan        *podPlan
+	kernel         *kernelPlan
 	byName         map[string]*container
 	objects        map[objectName]objectKeys
 	services       map[string]string
@@ -78,6 +80,8 @@ type container struct {
 	// runtimeSpec holds the instructions for the runtime. Only tasks of the docker driver receive them.
 	runtimeSpec runtimespec.Container
 	inputs      ContainerInputs
+	// rights are for a pod with its own kernel.
+	rights podkernel.Rights
 }
 
 // Job translates a pod into a Nomad job. It does not change the pod. The same input always gives the same job.

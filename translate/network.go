@@ -50,7 +50,7 @@ func (b *builder) requireNetbridge() {
 	b.constrain(api.Constraint{LTarget: "${meta." + NetbridgeMeta + "}", Operand: "=", RTarget: NetbridgeReady})
 	if b.in.Node.NetworkPolicies {
 		b.constrain(api.Constraint{LTarget: "${meta." + PoliciesMeta + "}", Operand: "=", RTarget: NetbridgeReady})
-		if (b.runtime.Sandbox || b.runtime.Driver == DriverQemu) && !b.in.Node.PoliciesExemptClient {
+		if (b.ownKernel() || b.runtime.Driver == DriverQemu) && !b.in.Node.PoliciesExemptClient {
 			b.constrain(clientegress.Constraint())
 		}
 	}

@@ -111,9 +111,7 @@ func (b *builder) applyPodLevel(c *container, limit int) {
 	if r := c.runtimeSpec.Resources; r != nil {
 		r.CPUShares, r.CPULimit = min(cmp.Or(r.CPUShares, *task.CPU), maxShares), cmp.Or(r.CPULimit, p.cgroup.CPULimit)
 		r.MemoryLimit, r.MemoryRequest = int64(limit)*mebi, r.MemoryRequest+p.spareRequest
-		if b.sandboxed() { // it runs one container at a time
-			r.CPUShares = max(r.CPUShares, p.cgroup.CPUShares)
-		} else {
+		if !b.ownKernel() { // a kernel has its own cgroup
 			c.runtimeSpec.Pod = &p.cgroup
 		}
 	}

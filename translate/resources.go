@@ -48,7 +48,10 @@ func (b *builder) resources(c *container) {
 		r.MemoryMaxMB = new(limit)
 	}
 	if b.runtime.Driver == DriverDocker {
-		c.runtimeSpec.Resources = b.runtimeResources(c)
+		if c.runtimeSpec.Resources = b.runtimeResources(c); b.ownKernel() { // the overhead is the kernel's
+			limit = m.limit
+			c.runtimeSpec.Resources.MemoryLimit = int64(limit) * mebi
+		}
 		if b.in.Resizable {
 			c.inputs.Size = resizeInput(c, *r.CPU, memoryPlan{reserve: reserve, limit: limit})
 		}
@@ -110,9 +113,12 @@ func (b *builder) reserveOnce(c *container, limit int) {
 }
 
 // overheadFor reports whether the pod's spec.overhead is added to this container. It is added to the first entry of
-// spec.containers. In a sandboxed pod, each container has the overhead of its own kernel.
+// spec.containers. A pod's own kernel also runs before that one, so its init containers have the overhead, too.
 func (b *builder) overheadFor(c *container) bool {
-	return (c.index == len(b.pod.Spec.InitContainers) || b.sandboxed()) && len(b.pod.Spec.Overhead) > 0
+	if b.ownKernel() && c.runtimeSpec.Allocation != "" {
+		return false // an ephemeral container
+	}
+	return (c.index == len(b.pod.Spec.InitContainers) || b.ownKernel() && c.init && !c.sidecar) && len(b.pod.Spec.Overhead) > 0
 }
 
 // milliCPU returns the container's CPU request in millicores. As in the API server, the request defaults to the limit.

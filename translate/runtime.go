@@ -10,6 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -20,7 +21,7 @@ const RuntimesAttribute = "driver.docker.runtimes"
 func (b *builder) checkRuntime(class string) {
 	switch other, set := b.runtime.Config["runtime"]; {
 	case !set || b.runtime.Driver != DriverDocker || other == b.dockerRuntime():
-	case b.sandboxed():
+	case b.ownKernel():
 		b.reject("spec.runtimeClassName", "virtualNodes[].runtimes[%q].config.runtime is %v, which would replace the "+
 			"sandbox: remove the key", class, other)
 	default:
@@ -32,8 +33,11 @@ func (b *builder) checkRuntime(class string) {
 
 // dockerRuntime returns the name under which Docker knows the runtime for the pod.
 func (b *builder) dockerRuntime() string {
-	if b.sandboxed() {
+	switch {
+	case b.sandboxed():
 		return runtimespec.SandboxRuntime
+	case b.inVM():
+		return vmpod.Runtime
 	}
 	return runtimespec.Runtime
 }
@@ -41,11 +45,14 @@ func (b *builder) dockerRuntime() string {
 // setRuntime makes the container start with nomad-kubelet's runtime, and constrains the job to clients that have it.
 func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = b.dockerRuntime()
-	c.runtimeSpec.Log, c.runtimeSpec.Offline = b.logName(c), b.sandboxed() && b.offline()
+	c.runtimeSpec.Log, c.runtimeSpec.Offline = b.logName(c), b.ownKernel() && b.offline()
 	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
 	c.runtimeSpec.Mounts = len(b.awaited) > 0
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
+	}
+	if b.ownKernel() {
+		b.setKernel(c)
 	}
 	c.task.Env[runtimespec.Variable] = c.runtimeSpec.Encode()
 	b.constrain(api.Constraint{
@@ -62,7 +69,9 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.machine != nil && b.vmKeepsAddress() {
+	if b.ownKernel() {
+		versions = ">= " + strconv.Itoa(agentversion.PodKernels)
+	} else if b.machine != nil && b.vmKeepsAddress() {
 		versions = ">= " + strconv.Itoa(agentversion.KeptAddress)
 	} else if b.machine != nil && b.machine.Definition >= vmdefinition.Second {
 		versions = ">= " + strconv.Itoa(agentversion.SecondMachine)
@@ -81,8 +90,9 @@ func (b *builder) requireReadiness() {
 		}
 	}
 	avoid(readiness.Agent, b.runtime.Driver != DriverMock)
-	avoid(readiness.Runtime, b.runtime.Driver == DriverDocker && !b.sandboxed())
+	avoid(readiness.Runtime, b.runtime.Driver == DriverDocker && !b.ownKernel())
 	avoid(readiness.Sandbox, b.sandboxed())
+	avoid(readiness.VMPod, b.inVM())
 	avoid(readiness.Network, b.ownAddress() && b.in.Node.Network == NetworkNetbridge)
 }
 

@@ -32,44 +32,33 @@ func hasSandbox(job *api.Job) bool {
 // offline reports whether the pod asks for no network.
 func (b *builder) offline() bool { return b.pod.Annotations[AnnotationSandboxNetwork] == "none" }
 
-// oneAtATime is why a sandboxed pod cannot have containers that run at the same time.
-const oneAtATime = "each container has its own gVisor kernel, and only one kernel can have the pod's address"
-
-// checkSandbox rejects what a pod in gVisor cannot have. It must be the last check.
+// checkSandbox rejects what a pod with its own kernel cannot have. It must be the last check.
 func (b *builder) checkSandbox() {
 	if value, set := b.pod.Annotations[AnnotationSandboxNetwork]; set {
 		field := "metadata.annotations[" + AnnotationSandboxNetwork + "]"
-		if !b.sandboxed() {
+		if !b.ownKernel() {
 			b.reject(field, "works only in a sandbox: set runtimeClassName: %s", SandboxClass)
 		} else if !b.offline() {
 			b.reject(field, "%q is invalid: use none, or remove the annotation", value)
 		}
 	}
-	if !b.sandboxed() {
+	if !b.ownKernel() {
 		return
 	}
 	spec := &b.pod.Spec
-	if len(spec.Containers) > 1 {
-		fix := "use separate pods"
-		if b.debugCopy {
-			fix += ", or let kubectl debug change the pod's own container with --container"
-		}
-		b.reject("spec.containers", "a sandboxed pod can have only one, because %s: %s", oneAtATime, fix)
-	}
 	if b.in.Node.Network == NetworkHost {
-		b.reject("spec.runtimeClassName", "a sandbox requires its own address, but pods of virtual node %s use the "+
-			"client's network: set virtualNodes[].network to bridge", b.in.Node.Name)
+		b.reject("spec.runtimeClassName", "%s requires its own address, but pods of virtual node %s use the "+
+			"client's network: set virtualNodes[].network to bridge", b.kernelKind(), b.in.Node.Name)
 	}
 	b.notInSandbox(spec.HostNetwork, "spec.hostNetwork")
 	b.notInSandbox(spec.HostPID, "spec.hostPID")
 	b.notInSandbox(spec.HostIPC, "spec.hostIPC")
-	b.notInSandbox(isTrue(spec.ShareProcessNamespace) && !b.debugCopy, "spec.shareProcessNamespace")
 	for _, v := range b.pod.Spec.Volumes {
 		b.notInSandbox(v.HostPath != nil, "spec.volumes["+v.Name+"].hostPath")
 	}
 	pod := ptr.Deref(spec.SecurityContext, corev1.PodSecurityContext{})
 	for _, ctl := range pod.Sysctls {
-		b.notInSandbox(true, "spec.securityContext.sysctls["+ctl.Name+"]")
+		b.notInSandbox(b.sandboxed(), "spec.securityContext.sysctls["+ctl.Name+"]")
 	}
 	for _, c := range b.containers() {
 		b.checkSandboxed(c, &pod)
@@ -77,13 +66,9 @@ func (b *builder) checkSandbox() {
 }
 
 func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
-	if c.sidecar {
-		b.reject(c.path+".restartPolicy", "a sandboxed pod cannot have sidecars, because %s: use separate pods",
-			oneAtATime)
-	}
 	own, field := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}), c.path+".securityContext."
-	b.notInSandbox(isTrue(own.Privileged), field+"privileged")
-	// gVisor does not apply profiles and labels of the client.
+	b.notInSandbox(isTrue(own.Privileged) && b.sandboxed(), field+"privileged")
+	// The pod's kernel does not apply profiles and labels of the client.
 	seccomp := firstSet(own.SeccompProfile, pod.SeccompProfile)
 	apparmor := firstSet(own.AppArmorProfile, pod.AppArmorProfile)
 	b.notInSandbox(seccomp.Type == corev1.SeccompProfileTypeLocalhost, field+"seccompProfile")
@@ -97,7 +82,7 @@ func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
 			c.path+".volumeMounts["+m.MountPath+"].mountPropagation")
 	}
 	if len(b.devices(c)) > 0 {
-		b.reject(c.path+".resources.limits", "a sandbox cannot use GPUs or other devices: remove them")
+		b.reject(c.path+".resources.limits", "%s cannot use GPUs or other devices: remove them", b.kernelKind())
 	}
 	for _, p := range c.probes() {
 		if b.offline() && p.Exec == nil {
@@ -111,6 +96,14 @@ func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
 	}
 }
 
+// kernelKind names the pod in a message.
+func (b *builder) kernelKind() string {
+	if b.inVM() {
+		return "a VM pod"
+	}
+	return "a sandbox"
+}
+
 // firstSet returns the first value that is not nil, or the zero value.
 func firstSet[T any](values ...*T) T {
 	return ptr.Deref(cmp.Or(values...), *new(T))
@@ -121,6 +114,6 @@ func firstSet[T any](values ...*T) T {
 func (b *builder) notInSandbox(set bool, field string) {
 	if set {
 		b.rejections = slices.DeleteFunc(b.rejections, func(r Rejection) bool { return r.Field == field })
-		b.reject(field, "is not allowed in a sandbox: remove it")
+		b.reject(field, "is not allowed in %s: remove it", b.kernelKind())
 	}
 }

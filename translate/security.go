@@ -88,15 +88,12 @@ func (b *builder) security(c *container) {
 		c.config["group_add"] = groups
 	}
 	var opts []string
+	if b.ownKernel() {
+		b.kernelSecurity(c)
+	} else {
+		b.privileges(c)
+	}
 	if s := c.SecurityContext; s != nil {
-		if isTrue(s.Privileged) {
-			if !b.in.Node.HostAccess.Privileged {
-				b.reject(c.path+".securityContext.privileged",
-					"privileged containers are not allowed: set virtualNodes[].hostAccess.privileged")
-			}
-			c.config["privileged"] = true
-		}
-		b.capabilities(c, s.Capabilities)
 		if isTrue(s.ReadOnlyRootFilesystem) {
 			c.config["readonly_rootfs"] = true
 		}
@@ -110,11 +107,33 @@ func (b *builder) security(c *container) {
 			b.reject(c.path+".securityContext.windowsOptions", "Windows containers are not supported")
 		}
 	}
-	opts = append(opts, b.profiles(c)...)
+	if !b.ownKernel() {
+		opts = append(opts, b.profiles(c)...)
+	}
 	if len(opts) > 0 {
 		c.config["security_opt"] = escapeAll(opts)
 	}
 	b.namespaces(c)
+}
+
+func (b *builder) privileges(c *container) {
+	s := firstSet(c.SecurityContext)
+	if isTrue(s.Privileged) {
+		if !b.in.Node.HostAccess.Privileged {
+			b.reject(c.path+".securityContext.privileged",
+				"privileged containers are not allowed: set virtualNodes[].hostAccess.privileged")
+		}
+		c.config["privileged"] = true
+	}
+	b.capabilities(c, s.Capabilities)
+}
+
+// hostAllows reports whether hostAccess has a capability.
+func (b *builder) hostAllows(name string) bool {
+	return slices.ContainsFunc(b.in.Node.HostAccess.Capabilities, func(h string) bool {
+		h = capability(corev1.Capability(h))
+		return h == name || h == "ALL"
+	})
 }
 
 func (b *builder) groups() []string {
@@ -136,7 +155,6 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 	if caps == nil {
 		return
 	}
-	allowed := b.in.Node.HostAccess.Capabilities
 	dropped := map[string]bool{}
 	for _, d := range caps.Drop {
 		dropped[capability(d)] = true
@@ -144,12 +162,7 @@ func (b *builder) capabilities(c *container, caps *corev1.Capabilities) {
 	var add []corev1.Capability
 	for _, a := range caps.Add {
 		name := capability(a)
-		ok := slices.Contains(defaultCapabilities, name)
-		for _, h := range allowed {
-			h = capability(corev1.Capability(h))
-			ok = ok || h == name || h == "ALL"
-		}
-		switch {
+		switch ok := slices.Contains(defaultCapabilities, name) || b.hostAllows(name); {
 		case ok && dropped[name]:
 			// containerd drops a capability that is in both lists, and Docker would add it.
 		case ok:
@@ -242,7 +255,7 @@ var safeSysctls = []string{
 
 // sharesPID reports whether the containers join the PID namespace of the pod's sandbox.
 func (b *builder) sharesPID() bool {
-	return isTrue(b.pod.Spec.ShareProcessNamespace) && !b.pod.Spec.HostPID && b.ownAddress() && !b.sandboxed()
+	return isTrue(b.pod.Spec.ShareProcessNamespace) && !b.pod.Spec.HostPID && b.ownAddress() && !b.ownKernel()
 }
 
 // namespaces configures the namespaces that the container shares with its pod or with the client.
@@ -260,7 +273,7 @@ func (b *builder) namespaces(c *container) {
 	if !b.ownAddress() {
 		c.config["network_mode"] = "host"
 	}
-	if s := spec.SecurityContext; s != nil && len(s.Sysctls) > 0 {
+	if s := spec.SecurityContext; s != nil && len(s.Sysctls) > 0 && !b.ownKernel() {
 		m := map[string]any{}
 		for _, ctl := range s.Sysctls {
 			m[sysctl.NormalizeName(ctl.Name)] = escapeHCL(ctl.Value)
@@ -290,6 +303,7 @@ func (b *builder) checkPodSecurity() {
 		name := sysctl.NormalizeName(ctl.Name)
 		allowed := func(a string) bool { return sysctl.NormalizeName(a) == name }
 		switch {
+		case b.inVM() && b.kernelRights():
 		case !slices.Contains(safeSysctls, name) && !slices.ContainsFunc(b.in.Node.HostAccess.Sysctls, allowed):
 			b.reject(field, "is not allowed: add it to virtualNodes[].hostAccess.sysctls")
 		case strings.HasPrefix(name, "net.") && !b.ownAddress():

@@ -136,6 +136,13 @@ type Runtime struct {
 	Config map[string]any `json:"config,omitempty"`
 	// Sandbox runs the containers in gVisor. It requires the driver docker.
 	Sandbox bool `json:"sandbox,omitempty"`
+	// VMPod runs the containers of each pod in one VM (docs/pods/vm-pods.md). It requires the driver docker.
+	VMPod bool `json:"vmPod,omitempty"`
+	// AllowEmulation lets the pods of vmPod run on clients without KVM. That is slow, and no security boundary.
+	AllowEmulation bool `json:"allowEmulation,omitempty"`
+	// KernelRights allows added capabilities and Unconfined with sandbox or vmPod, and with vmPod also privileged and all
+	// sysctls. They hold only in the pod's own kernel. Default: defaultKernelRights.
+	KernelRights *bool `json:"kernelRights,omitempty"`
 }
 
 // NodeProfile describes the virtual node of a pod.
@@ -181,6 +188,8 @@ type NodeProfile struct {
 	PoliciesExemptClient bool
 	// SandboxAcceptsVMs is true if a pod that requires a sandbox may be a VM.
 	SandboxAcceptsVMs bool
+	// SandboxAcceptsVMPods is true if such a pod may run in a runtime with VMPod.
+	SandboxAcceptsVMPods bool
 	// DefaultMemoryMB is the memory reservation of a container that has neither a memory request nor a limit.
 	DefaultMemoryMB int
 	ClusterDNS      []string

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -32,6 +33,12 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		what := fmt.Sprintf("clients filtered by constraint %q", k)
 		if strings.Contains(k, runtimespec.SandboxRuntime) {
 			what += " (they lack gVisor: install runsc there, and run nomad-kubelet client-setup)"
+		}
+		if strings.Contains(k, vmpod.Runtime) {
+			what += " (they cannot run VM pods: nomad-kubelet client-setup there names what is missing)"
+		}
+		if strings.HasSuffix(k, AcceleratorMeta+"} = "+AcceleratorKVM) {
+			what += " (they lack KVM)"
 		}
 		if strings.Contains(k, podmount.Attribute) && strings.HasSuffix(k, " "+podmount.NFSDriver) {
 			what += " (they lack mount.nfs: install nfs-common or nfs-utils there)"

@@ -4,7 +4,8 @@
 // its standard input and output to the socket of the running agent. In the same way, doctor runs
 // "nomad-kubelet-agent check", which prints the problems of the machine as JSON, and
 // "nomad-kubelet-agent volumes", which lists its local volumes. The runtime runs
-// "nomad-kubelet-agent connect-sandbox" for each container in gVisor.
+// "nomad-kubelet-agent keep" for each pod with its own kernel, and "nomad-kubelet-agent connect-sandbox" for each
+// container in the sandbox of an earlier release.
 package main
 
 import (
@@ -16,6 +17,8 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeper"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck/live"
@@ -49,6 +52,8 @@ func run(args []string) error {
 		return live.Check(context.Background(), os.Stdout)
 	case len(args) == 1 && args[0] == volumeapi.ListCommand:
 		return agent.ListVolumes(os.Stdout)
+	case len(args) == 2 && args[0] == keeperapi.Command: // the allocation is for the reader of ps
+		return keeper.Run()
 	case len(args) == 3 && args[0] == gvisor.NetworkCommand:
 		return vmnet.ConnectSandbox(args[1], args[2])
 	}

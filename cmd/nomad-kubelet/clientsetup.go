@@ -110,6 +110,8 @@ such as --nomad-config-dir=/etc/nomad. The command line takes precedence.`,
 	cmd.Flags().BoolVar(&remove, "remove", false, "undo the setup; run nomad-kubelet uninstall first")
 	cmd.Flags().StringVar(&c.DockerConfig, "docker-config", "/etc/docker/daemon.json", "configuration file of Docker")
 	cmd.Flags().StringVar(&c.EtcDir, "etc-dir", "/etc", "directory with modules-load.d, sysctl.d and apparmor.d")
+	cmd.Flags().StringVar(&c.VMKernel, "vm-kernel", "",
+		"kernel of VM pods: own, or ROOT/boot/vmlinuz-VERSION with modules in ROOT/lib/modules (default: as before, or own)")
 	cmd.Flags().StringVar(&c.CNIConfigDir, "cni-config-dir", "/opt/cni/config", "cni_config_dir of Nomad")
 	cmd.Flags().StringVar(&c.NomadConfigDir, "nomad-config-dir", "/etc/nomad.d", "configuration directory of Nomad")
 	return cmd

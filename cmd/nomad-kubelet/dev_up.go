@@ -21,7 +21,7 @@ type devFlags struct {
 	container bool
 
 	kubeconfig, nomadAddress, nomadTokenFile, dockerHost, nodeIP string
-	podNetwork, noNomadKubelet                                   bool
+	podNetwork, noNomadKubelet, vmPods                           bool
 }
 
 // machineOnlyFlags has the flags that do not work with --container, and the reason.
@@ -32,6 +32,7 @@ var machineOnlyFlags = [][2]string{
 	{"nomad-token-file", "the container has its own Nomad"},
 	{"docker-host", "the container has its own Docker, and DOCKER_HOST chooses the one outside"},
 	{"no-nomad-kubelet", "a nomad-kubelet outside cannot reach the pods"},
+	{"vm-pods", "its image has no kernel modules and no virtiofsd for them"},
 	{"pod-network", "its kubelet would change kernel settings of the whole machine"},
 }
 
@@ -50,6 +51,7 @@ func (o *devFlags) add(cmd *cobra.Command) {
 	f.BoolVar(&o.NoTaints, "no-taints", false, "let pods without a toleration run on the virtual node")
 	f.BoolVar(&o.Mock, "mock", false, "add the RuntimeClass nomad-mock, which simulates pods")
 	f.BoolVar(&o.Sandbox, "sandbox", false, "run pods with the RuntimeClass nomad-sandbox; requires gVisor's runsc")
+	f.BoolVar(&o.vmPods, "vm-pods", false, "run pods with the RuntimeClass nomad-vm-pod, without KVM in emulation")
 	f.BoolVar(&o.VMImage, "vm-image", false, "build and install the disk image of examples/vm")
 	f.BoolVar(&o.podNetwork, "pod-network", false,
 		"add a Kubernetes node in a network namespace, and connect it and Nomad with a pod network")

@@ -17,6 +17,8 @@ var (
 	VMClass string
 	//go:embed sandbox.yaml
 	Sandbox string
+	//go:embed vmpod.yaml
+	VMPod string
 	//go:embed burst/burst.yaml
 	Burst string
 	//go:embed webhook.yaml

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: nomad-kubelet
 handler: nomad-sandbox
-# For gVisor's kernel. It is added to the request and the limit of each container.
+# For gVisor's kernel. It is added to the request and the limit of the pod.
 overhead:
   podFixed:
     memory: 48Mi

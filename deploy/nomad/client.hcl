@@ -68,8 +68,9 @@ plugin "docker" {
     infra_image = "registry.k8s.io/pause:3.10.1"
 
     # nomad-kubelet is the runtime that starts the containers of pods (docs/install.md). It is
-    # required. nomad-kubelet-sandbox is the same runtime with gVisor (docs/sandboxes.md).
-    allow_runtimes = ["runc", "nvidia", "nomad-kubelet", "nomad-kubelet-sandbox"]
+    # required. nomad-kubelet-sandbox is the same runtime with gVisor (docs/sandboxes.md), and
+    # nomad-kubelet-vm with a VM for each pod (docs/pods/vm-pods.md).
+    allow_runtimes = ["runc", "nvidia", "nomad-kubelet", "nomad-kubelet-sandbox", "nomad-kubelet-vm"]
 
     # Required for hostPath volumes. hostAccess in the configuration of nomad-kubelet lists the
     # paths that pods can use.

@@ -37,7 +37,7 @@ func (n *VirtualNode) allRuntimes() map[string]translate.Runtime {
 // HasSandbox reports whether a runtime of the node may run the pods that require a sandbox.
 func (n *VirtualNode) HasSandbox() bool {
 	for _, r := range n.Runtimes {
-		if r.Sandbox || n.SandboxAcceptsVMs && r.Driver == translate.DriverQemu {
+		if r.Sandbox || r.VMPod && n.sandboxAcceptsVMPods() || n.SandboxAcceptsVMs && r.Driver == translate.DriverQemu {
 			return true
 		}
 	}
@@ -49,7 +49,7 @@ func (n *VirtualNode) HasSandbox() bool {
 func (n *VirtualNode) LabelledRuntimes() map[string]translate.Runtime {
 	all := n.allRuntimes()
 	maps.DeleteFunc(all, func(class string, r translate.Runtime) bool {
-		return !r.Sandbox && r.Driver != translate.DriverQemu && !slices.Contains(ChartClasses, class)
+		return !r.Sandbox && !r.VMPod && r.Driver != translate.DriverQemu && !slices.Contains(ChartClasses, class)
 	})
 	return all
 }

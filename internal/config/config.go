@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -41,6 +42,9 @@ type Config struct {
 	// DefaultVMNetwork is the network of VMs whose runtime has no config.network: tap or user (docs/vms/network.md). A new
 	// installation gets tap. Default: user.
 	DefaultVMNetwork string `json:"defaultVMNetwork,omitempty"`
+	// DefaultKernelRights is kernelRights for each runtime with sandbox or vmPod that does not set it
+	// (docs/pods/kernels.md#rights). A new installation gets true.
+	DefaultKernelRights bool `json:"defaultKernelRights,omitempty"`
 	// HealthAddress is the HOST:PORT that serves /readyz and /metrics. The Helm chart sets it. Default: none.
 	HealthAddress string `json:"healthAddress,omitempty"`
 	// WebhookAddress is the HOST:PORT of the admission webhook for labelled namespaces (docs/pods/namespaces.md). The Helm
@@ -131,6 +135,9 @@ type VirtualNode struct {
 	// SandboxAcceptsVMs lets the pods of a namespace with the label nomad-kubelet.io/run=sandbox be VMs. Otherwise, they
 	// must run in gVisor.
 	SandboxAcceptsVMs bool `json:"sandboxAcceptsVMs,omitempty"`
+	// SandboxClass is the RuntimeClass that the pods of such a namespace get, such as nomad-vm-pod. Its runtime needs
+	// sandbox or vmPod. Default: nomad-sandbox.
+	SandboxClass string `json:"sandboxClass,omitempty"`
 	// ProviderID is spec.providerID of the Node. It keeps cloud controllers from deleting the Node. Kubernetes does not
 	// let it change later. Default: nomad:CLUSTER/nodes/NAME.
 	ProviderID string `json:"providerID,omitempty"`
@@ -174,9 +181,10 @@ type VirtualNode struct {
 	// HostAccess lists what pods may use on their Nomad client. By default, it allows nothing. If nomad-kubelet
 	// rejects a pod, the error names the key that you must set to allow the pod.
 	HostAccess translate.HostAccess `json:"hostAccess,omitempty"`
-	// Runtimes maps names of RuntimeClasses to Nomad drivers. Three entries are built in, and you can override them:
-	// pods without a RuntimeClass use docker, nomad-sandbox uses docker with gVisor, and nomad-vm uses qemu. Without an
-	// entry, gvisor and runsc mean nomad-sandbox, and runc and crun mean no RuntimeClass.
+	// Runtimes maps names of RuntimeClasses to Nomad drivers. Four entries are built in, and you can override them:
+	// pods without a RuntimeClass use docker, nomad-sandbox uses docker with gVisor, nomad-vm-pod uses docker with a VM,
+	// and nomad-vm uses qemu. Without an entry, gvisor and runsc mean nomad-sandbox, and runc and crun mean no
+	// RuntimeClass.
 	Runtimes map[string]translate.Runtime `json:"runtimes,omitempty"`
 	// CompanionImage has no effect. VMs need no such image.
 	CompanionImage string `json:"companionImage,omitempty"`
@@ -225,6 +233,7 @@ func (c *Config) Complete() {
 		}
 		c.VirtualNodes[i].complete()
 		c.VirtualNodes[i].defaultVMNetwork(c.DefaultVMNetwork)
+		c.VirtualNodes[i].defaultKernelRights(c.DefaultKernelRights)
 		SetDefault(&c.VirtualNodes[i].NomadPriority, c.NomadPriority)
 		if len(c.NodeLabels) > 0 {
 			c.VirtualNodes[i].Labels = labels.Merge(c.NodeLabels, c.VirtualNodes[i].Labels)
@@ -262,10 +271,11 @@ func (n *VirtualNode) complete() {
 		"nomad-vm": {Driver: translate.DriverQemu},
 
 		translate.SandboxClass: {Driver: translate.DriverDocker, Sandbox: true},
+		vmpod.Class:            {Driver: translate.DriverDocker, VMPod: true},
 	}
 	maps.Copy(runtimes, n.Runtimes)
+	n.Runtimes = maps.Clone(runtimes)
 	for _, class := range ChartClasses {
-		runtimes[n.Site().Object(class)] = runtimes[class]
+		n.Runtimes[n.Site().Object(class)] = runtimes[class]
 	}
-	n.Runtimes = runtimes
 }

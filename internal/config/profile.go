@@ -23,6 +23,7 @@ func Profile(n VirtualNode) translate.NodeProfile {
 		ProcessLimit:           n.ProcessLimit,
 		NetworkPolicies:        n.NetworkPolicies,
 		PoliciesExemptClient:   n.PoliciesExemptClient,
+		SandboxAcceptsVMPods:   n.sandboxAcceptsVMPods(),
 		SandboxAcceptsVMs:      n.SandboxAcceptsVMs,
 		ClusterDNS:             n.ClusterDNS,
 		ClusterDomain:          n.ClusterDomain,

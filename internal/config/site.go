@@ -2,11 +2,12 @@ package config
 
 import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // ChartClasses are the RuntimeClasses of the Helm chart. A site has its own copies, which select the same runtimes.
-var ChartClasses = []string{"nomad-vm", translate.SandboxClass}
+var ChartClasses = []string{"nomad-vm", translate.SandboxClass, vmpod.Class}
 
 // Site returns [Config.Site].
 func (n *VirtualNode) Site() site.Name { return site.Of(n.Labels) }

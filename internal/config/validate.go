@@ -90,10 +90,8 @@ func (c *Config) Validate() error {
 				bad("%s.hostAccess.pciDevices: %q must be a PCI address in lower case, such as 0000:3b:00.0", at, a)
 			}
 		}
+		n.validateKernels(at, bad)
 		for class, r := range n.Runtimes {
-			if r.Sandbox && r.Driver != translate.DriverDocker {
-				bad("%s.runtimes[%q].sandbox: requires the driver docker, not %q", at, class, r.Driver)
-			}
 			switch r.Driver {
 			case translate.DriverDocker, translate.DriverMock:
 			case translate.DriverQemu:

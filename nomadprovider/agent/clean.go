@@ -12,6 +12,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/reconnect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
@@ -85,6 +86,9 @@ func (a *Agent) fileOwners() map[string]string {
 // forget deletes everything that the agent has for an allocation.
 func (a *Agent) forget(allocation string) {
 	a.removeVM(allocation)
+	if err := keeperapi.Remove(allocation); err != nil {
+		a.Log.Warn("removing a pod's kernel failed", "allocation", allocation, "error", err)
+	}
 	a.mounts.Forget(allocation)
 	a.runs.removeRules(allocation)
 	a.runs.forget(allocation)

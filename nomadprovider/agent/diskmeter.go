@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskusage"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -166,6 +167,11 @@ func (m *diskMeter) allocation(ctx context.Context, dir string, tasks []string) 
 	}
 	// The pause container has /etc/hostname. With shareProcessNamespace, the pod can also write to its layer.
 	m.container(ctx, assume.SandboxName(filepath.Base(dir)))
+	for device := range m.pod.Pod { // the pod's own kernel has the files of all containers open
+		for _, u := range diskusage.Deleted(ctx, m.processes[filepath.Base(dir)], device) {
+			m.add(u)
+		}
+	}
 }
 
 // container counts what Docker and containerd keep for a running container.
@@ -277,7 +283,8 @@ func writableLayer(c container.InspectResponse, shim int) string {
 	return ""
 }
 
-// containerProcesses returns the IDs of the machine's processes, by the container IDs in their cgroups.
+// containerProcesses returns the IDs of the machine's processes, by the container IDs in their cgroups. Those of a
+// pod's own kernel are there by the ID of its allocation.
 func containerProcesses() map[string][]int {
 	byContainer := map[string][]int{}
 	all, _ := procfs.AllProcs() // after an error, deleted files do not count
@@ -287,6 +294,9 @@ func containerProcesses() map[string][]int {
 		for _, g := range groups {
 			for _, id := range dockerID.FindAllString(g.Path, -1) {
 				ids[id] = true
+			}
+			if allocation := podcgroup.AllocationOfVM(g.Path); allocation != "" {
+				ids[allocation] = true
 			}
 		}
 		for id := range ids {

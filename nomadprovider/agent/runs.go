@@ -198,6 +198,7 @@ func (r *runs) read(ctx context.Context, name string) {
 	if run.Running() && run.DockerImage == "" { // the runtime of the first release records neither image nor signal
 		run.ImageStopSignal = r.stopSignal(ctx, run.ID)
 	}
+	r.noteLostKernel(name)
 	r.Lifecycle.Update(name, run)
 	newRun := false
 	r.update(name, func(c *podContainer) {

@@ -15,10 +15,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 )
 
-// runscTimeout limits the calls of runsc for one signal or connection. A sandbox could refuse to answer.
-const runscTimeout = 30 * time.Second
-
-// sandboxWorkload is a container in gVisor. The client sees neither its processes nor its network stack.
+// sandboxWorkload is a container in the sandbox of an earlier release. The client sees neither its processes nor its
+// network stack.
 type sandboxWorkload struct {
 	containerWorkload
 	sandbox *gvisor.Sandbox
@@ -31,7 +29,7 @@ func (w sandboxWorkload) SignalCommand(ctx context.Context, command string, targ
 	if w.unreadable != nil {
 		return errors.Join(w.unreadable, syscall.Kill(target, signal))
 	}
-	ctx, cancel := context.WithTimeout(ctx, runscTimeout)
+	ctx, cancel := context.WithTimeout(ctx, gvisor.Timeout)
 	defer cancel()
 	return w.sandbox.Signal(ctx, command, signal)
 }
@@ -52,9 +50,9 @@ func (w sandboxWorkload) Dial(ctx context.Context, _ *netdial.Namespace, port in
 		return nil, err
 	}
 	defer l.Close()
-	ctx, cancel := context.WithTimeout(ctx, runscTimeout)
+	ctx, cancel := context.WithTimeout(ctx, gvisor.Timeout)
 	defer cancel()
-	if err := errors.Join(l.SetDeadline(time.Now().Add(runscTimeout)), w.sandbox.Forward(ctx, socket, port)); err != nil {
+	if err := errors.Join(l.SetDeadline(time.Now().Add(gvisor.Timeout)), w.sandbox.Forward(ctx, socket, port)); err != nil {
 		return nil, err
 	}
 	conn, err := l.Accept()

@@ -7,6 +7,7 @@ import (
 
 	crirc "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -70,6 +71,9 @@ func (a *Agent) workloadOf(name string) workload {
 // inDocker is [Agent.workloadOf] for a name that is no VM's.
 func (a *Agent) inDocker(allocation, name string) dockerWorkload {
 	c := containerWorkload{a, name}
+	if keeper := keeperapi.Of(allocation); keeper.ID != "" {
+		return kernelWorkload{c, keeper}
+	}
 	if sandbox, err := gvisor.Of(allocation); sandbox != nil || err != nil {
 		return sandboxWorkload{c, sandbox, err}
 	}

@@ -165,7 +165,7 @@ func (d *Doctor) runtimeClasses(ctx context.Context, r *report.Report) {
 		case apierrors.IsNotFound(err):
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Warn, Found: "does not exist",
 				Breaks: "pods with runtimeClassName " + name + " are rejected by the API server",
-				Remedy: "create the RuntimeClass; the Helm chart has only nomad-vm and nomad-sandbox"})
+				Remedy: "create the RuntimeClass; the Helm chart has only nomad-vm, nomad-vm-pod and nomad-sandbox"})
 		default:
 			r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Unknown, Found: err.Error(),
 				Breaks: "pods with runtimeClassName " + name + " may be rejected by the API server",

@@ -56,11 +56,13 @@ type Run struct {
 	Size inputs.Size `json:"size,omitzero"`
 	// ImageStopSignal is the STOPSIGNAL of that image, or empty.
 	ImageStopSignal string `json:"imageStopSignal,omitempty"`
-	// Rebooted is true if the machine has rebooted since the latest start, or if the pod has a new [Sandbox]. The start
-	// order then applies again.
+	// Rebooted is true if the machine has rebooted since the latest start, or if the pod has a new [Sandbox] or has
+	// lost its own kernel. The start order then applies again.
 	Rebooted bool `json:"rebooted,omitempty"`
 	// Sandbox is the [Sandbox.ID] at the latest start.
 	Sandbox string `json:"sandbox,omitempty"`
+	// Kernel is the [Dir.Kernel] at the latest start.
+	Kernel string `json:"kernel,omitempty"`
 	// Disconnected is true if the pod had no address at the latest attempt to start the container.
 	Disconnected bool `json:"disconnected,omitempty"`
 	// Started is when the container last started, or zero if it has never started.
@@ -181,6 +183,7 @@ const (
 	blockedExt    = ".closed"    // the agent forbids all starts in an allocation
 	deadlineExt   = ".deadline"  // the [podtime.Deadline] of an allocation
 	sandboxExt    = ".sandbox"   // the [Sandbox] of an allocation
+	kernelExt     = ".kernel"    // the [Dir.Kernel] of an allocation
 	exitCodesExt  = ".codes"     // a container's exit codes, which the agent gets from Docker
 	stoppingExt   = ".stopping"  // the ID of the container that the agent stops
 	replacingExt  = ".replacing" // the ID of the container that the agent replaces
@@ -196,7 +199,8 @@ func (d Dir) Prepare() error { return os.MkdirAll(string(d), 0o700) }
 // Read returns the record of a container, or an empty record if there is none.
 func (d Dir) Read(name string) (r Run, err error) {
 	err = read(d.path(name)+recordExt, &r)
-	r.Rebooted = r.Rebooted || !r.Started.IsZero() && r.Sandbox != d.Sandbox(Allocation(name)).ID
+	r.Rebooted = r.Rebooted || !r.Started.IsZero() && r.Sandbox != d.Sandbox(Allocation(name)).ID ||
+		r.Kernel != "" && r.Kernel != d.Kernel(Allocation(name))
 	r.Size = d.size(name, &r)
 	return r, err
 }
@@ -323,7 +327,8 @@ func (d Dir) Deadline(allocation string) (deadline podtime.Deadline, err error) 
 // DeleteAllocation deletes the files that belong to an allocation as a whole.
 func (d Dir) DeleteAllocation(allocation string) error {
 	at := d.path(allocation)
-	return errors.Join(os.RemoveAll(at+blockedExt), os.RemoveAll(at+deadlineExt), os.RemoveAll(at+sandboxExt))
+	return errors.Join(os.RemoveAll(at+blockedExt), os.RemoveAll(at+deadlineExt), os.RemoveAll(at+sandboxExt),
+		os.RemoveAll(at+kernelExt))
 }
 
 // StartsBlocked reports whether a container must never start again. Starts are blocked after a call of

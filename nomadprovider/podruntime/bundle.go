@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 )
 
@@ -36,6 +37,10 @@ type metadata struct {
 	PIDFile string `json:"pidFile,omitempty"`
 	// OOMCounter is the result of [call.oomCounter].
 	OOMCounter string `json:"oomCounter,omitempty"`
+	// EarlierOOMKills is what that file had before the container's start.
+	EarlierOOMKills uint64 `json:"earlierOOMKills,omitempty"`
+	// Keeper is set if the container runs in its pod's own kernel.
+	Keeper keeperapi.Keeper `json:"keeper,omitzero"`
 	// MemoryLimit is the container's, in bytes, for [explain].
 	MemoryLimit int64 `json:"memoryLimit,omitempty"`
 }
@@ -45,6 +50,15 @@ const (
 	metadataFile = "pod-notes"
 	specFile     = "config.json"
 )
+
+// ownSpec returns the specification with which the container's program has started.
+func (c *call) ownSpec() (object, error) {
+	spec, err := read(filepath.Join(filepath.Dir(c.log), ownSpecFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return read(filepath.Join(filepath.Dir(c.log), specFile))
+	}
+	return spec, err
+}
 
 func (c *call) writeMetadata(m metadata) error {
 	data, err := json.Marshal(m)

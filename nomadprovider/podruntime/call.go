@@ -13,7 +13,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/ocilog"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -35,6 +38,8 @@ type call struct {
 	isolation isolation
 	// root is the state directory of the underlying runtime.
 	root string
+	// files are passed to the underlying runtime, after the standard streams.
+	files []*os.File
 	// disconnected is true if the pod's sandbox had no address at the beginning of create.
 	disconnected bool
 	// unlockClaims undoes [call.lockClaims]. It is nil before that.
@@ -50,10 +55,13 @@ var flags = map[string]bool{
 
 func parse(args []string) *call {
 	runsc, args := gvisor.CutFlag(args)
+	vmKernel, args := vmpod.CutFlag(args)
 	c := &call{args: args, next: "runc"}
 	c.isolation = inRunc{c}
 	if runsc != "" {
-		c.isolation = &inGVisor{call: c, runsc: runsc}
+		c.isolation = &inGVisor{inRunc: inRunc{c}, runsc: runsc}
+	} else if vmKernel != "" {
+		c.isolation = &inKernel{inRunc: inRunc{c}, vmKernel: vmKernel}
 	}
 	for i := 0; i < len(args); i++ {
 		name, value, joined := strings.Cut(args[i], "=")
@@ -107,11 +115,16 @@ func Run(args []string) error {
 		os.Exit(runtimespec.StartErrorCode)
 	case len(args) == 2 && args[0] == waitCommand:
 		wait(args[1])
+	case slices.Equal(args, []string{standin.Command}):
+		os.Exit(standin.Run())
+	case slices.Equal(args, []string{standin.HoldCommand}):
+		os.Exit(standin.Hold())
 	}
 	// Stay on one thread. Namespaces belong to a thread, so the thread that enters them must also start runc.
 	runtime.LockOSThread()
 	c := parse(args)
 	c.findState()
+	c.findKernel()
 	var err error
 	switch c.command {
 	case "create":
@@ -180,30 +193,9 @@ func (c *call) runNext() error {
 		return err
 	}
 	cmd := exec.Command(path, args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, c.files
 	if err = cmd.Run(); err == nil {
 		return nil
 	}
-	if message := lastError(c.log); message != "" {
-		return errors.New(message)
-	}
-	return fmt.Errorf("%s %s: %w", filepath.Base(path), c.command, err)
-}
-
-// lastError returns the message of the last error in runc's log, or "" if there is none.
-func lastError(log string) (message string) {
-	f, err := os.Open(log)
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	for dec := json.NewDecoder(f); ; {
-		var line struct{ Level, Msg string }
-		if dec.Decode(&line) != nil {
-			return message
-		}
-		if line.Level == "error" {
-			message = line.Msg
-		}
-	}
+	return ocilog.Explain(c.log, fmt.Errorf("%s %s: %w", filepath.Base(path), c.command, err))
 }

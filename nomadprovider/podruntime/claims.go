@@ -7,8 +7,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// lockClaims locks the container's claims until containerd deletes the bundle. It fails if another pod has one of them.
-func (c *call) lockClaims(want *runtimespec.Container, process object, mounts []mount) (err error) {
+// lockClaims locks the container's claims for as long as it can reach them. It fails if another pod has one of them.
+func (c *call) lockClaims(want *runtimespec.Container, process object, mounts []mount) error {
 	var binds []claimlock.Claim
 	for _, m := range mounts {
 		if m.Type == "bind" {
@@ -20,7 +20,10 @@ func (c *call) lockClaims(want *runtimespec.Container, process object, mounts []
 		return err
 	}
 	holder := claimlock.Container(want, filepath.Dir(taskDir(mounts)), binds, env)
-	holder.Bundle = c.bundle
-	c.unlockClaims, err = claimlock.System.Acquire(holder)
+	releasable := c.isolation.holdClaims(&holder)
+	unlock, err := claimlock.System.Acquire(holder)
+	if releasable {
+		c.unlockClaims = unlock
+	}
 	return err
 }

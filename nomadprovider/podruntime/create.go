@@ -71,6 +71,8 @@ type mount struct {
 	GIDMappings json.RawMessage `json:"gidMappings,omitempty"`
 	// files is true for a [runtimespec.VolumeFiles].
 	files bool
+	// whole is the volume of a source that is its subPath.
+	whole, subPath string
 }
 
 func (m mount) has(options ...string) bool {
@@ -112,8 +114,8 @@ func (c *call) create() error {
 	if hasGPU(process, want) {
 		c.next = "nvidia-container-runtime" // adds the devices and runs runc
 	}
-	if want == nil {
-		return nil
+	if err := c.chooseKernel(want, filepath.Dir(taskDir(mounts))); err != nil || want == nil {
+		return err
 	}
 	if want.Idle {
 		return c.createSleeper("", spec, process, permission{})
@@ -140,9 +142,11 @@ func (c *call) create() error {
 		p, err = c.await(meta.Name, filepath.Dir(task), meta.Image, want)
 	}
 	if err == nil && p.start {
-		d := draft{maps.Clone(spec), maps.Clone(process), mounts, want, p.inputs, meta, logs, host}
+		d := draft{maps.Clone(spec), maps.Clone(process), mounts, nil, want, p.inputs, meta, logs, host}
 		if err = c.createProgram(d); err == nil {
 			os.Exit(0)
+		} else if errors.Is(err, errNotYet) && !want.Once {
+			p, err = permission{at: time.Now()}, nil
 		}
 	}
 	switch {
@@ -164,8 +168,9 @@ func (c *call) create() error {
 // draft is a container that may start, as Docker has described it.
 type draft struct {
 	spec, process object
-	mounts        []mount
-	want          *runtimespec.Container
+	// mounts are those of Docker. placed are the final ones, for [isolation.enclose].
+	mounts, placed []mount
+	want           *runtimespec.Container
 	// inputs is nil if the job has none.
 	inputs *inputs.Container
 	meta   metadata
@@ -176,11 +181,14 @@ type draft struct {
 // createProgram creates a container with its own program, or with the replacement that reports runc's error.
 func (c *call) createProgram(d draft) error {
 	spec, process, mounts, want, meta, logs := d.spec, d.process, d.mounts, d.want, d.meta, d.logs
-	if err := c.lockClaims(want, process, mounts); err != nil {
-		return err
-	}
 	pod, err := findPod(spec)
 	if err != nil {
+		return err
+	}
+	if err := c.isolation.admit(d, pod); err != nil {
+		return err
+	}
+	if err := c.lockClaims(want, process, mounts); err != nil {
 		return err
 	}
 	meta.Address = pod.address
@@ -229,6 +237,7 @@ func (c *call) createProgram(d draft) error {
 	); err != nil {
 		return err
 	}
+	d.placed = mounts
 	if err := c.isolation.enclose(d, pod); err != nil {
 		return err
 	}
@@ -241,7 +250,8 @@ func (c *call) createProgram(d draft) error {
 	if err := c.isolation.created(meta.Name); err != nil {
 		return err
 	}
-	meta.PIDFile, meta.Log, meta.OOMCounter = c.pidFile, c.beginLog(want.Log, logs), c.oomCounter()
+	meta.PIDFile, meta.Log = c.pidFile, c.beginLog(want.Log, logs)
+	c.isolation.describe(&meta)
 	c.warn(c.writeMetadata(meta))
 	return nil
 }
@@ -281,7 +291,7 @@ func (c *call) mounts(
 		case m.ofNomad(allocation):
 			continue
 		case m.Destination == devShm && pod.ipc:
-			at := filepath.Join(c.bundle, "shm")
+			at := filepath.Join(c.bundle, shmDir)
 			if err := pod.mount(at, func() (int, error) { return openMemory(unix.AT_FDCWD, devShm) }); err != nil {
 				return nil, fmt.Errorf("share %s with the pod: %w", devShm, err)
 			}
@@ -333,8 +343,7 @@ func (c *call) cloneSources(mounts []mount, name string, wanted func(mount) bool
 	trees := map[int]int{}
 	for i, m := range mounts {
 		if m.isBind() && wanted(m) {
-			const flags = unix.OPEN_TREE_CLONE | unix.OPEN_TREE_CLOEXEC | unix.AT_RECURSIVE
-			if trees[i], err = unix.OpenTree(unix.AT_FDCWD, m.Source, flags); err != nil {
+			if trees[i], err = cloneTree(m.Source); err != nil {
 				return nil, fmt.Errorf("mount %s: %w", m.Source, err)
 			}
 		}

@@ -3,7 +3,6 @@ package podruntime
 import (
 	"errors"
 	"iter"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -75,7 +74,7 @@ func accounts(image, file string) iter.Seq[account] {
 
 // inheritGroups gives a command the groups with which its container has started, unless it has another user.
 func (c *call) inheritGroups(process object) error {
-	spec, err := read(filepath.Join(filepath.Dir(c.log), specFile))
+	spec, err := c.ownSpec()
 	if err != nil {
 		return err
 	}

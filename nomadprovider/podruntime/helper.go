@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// A helper is this program in the place of a container's own: the sleeper, or [endCommand]. It runs although the pod
-// may not. So it gets nothing from the image or the pod, and no privileges.
+// A helper is this program in the place of a container's own: the sleeper, a stand-in, or [endCommand]. It runs where
+// the pod may not. So it gets nothing from the image or the pod, and no privileges.
 
 const (
 	helperProgram = runtimespec.StagingDir + "program"
@@ -26,6 +26,21 @@ func (o object) keep(fields ...string) {
 
 // becomeHelper writes the specification of a helper with the given arguments. files are mounts of single files.
 func (c *call) becomeHelper(spec, process object, files []mount, args ...string) error {
+	memory, processes := c.isolation.helperNeeds()
+	return c.writeHelper(spec, process, files, memory, processes, args...)
+}
+
+// helperProcess makes a process that of a helper.
+func helperProcess(process object, args ...string) error {
+	process.keep("terminal", "consoleSize", "oomScoreAdj", "apparmorProfile", "selinuxLabel")
+	return errors.Join(
+		process.set("args", append([]string{helperProgram}, args...)), process.set("cwd", "/"),
+		process.set("env", []string{"GOMAXPROCS=1"}), process.set("user", map[string]int{"uid": nobody, "gid": nobody}),
+		process.set("capabilities", object{}), process.set("noNewPrivileges", true),
+	)
+}
+
+func (c *call) writeHelper(spec, process object, files []mount, memory, processes int64, args ...string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -43,15 +58,11 @@ func (c *call) becomeHelper(spec, process object, files []mount, args ...string)
 	namespaces := append(slices.DeleteFunc(old, func(n namespace) bool { return n.Type != "user" && n.Type != "cgroup" }),
 		[]namespace{{Type: "mount"}, {Type: "pid"}, {Type: "network"}, {Type: "ipc"}, {Type: "uts"}}...)
 	spec.keep("ociVersion")
-	process.keep("terminal", "consoleSize", "oomScoreAdj", "apparmorProfile", "selinuxLabel")
 	linux.keep("cgroupsPath", "resources", "seccomp", "maskedPaths", "readonlyPaths", "mountLabel", "uidMappings",
 		"gidMappings")
-	memory, processes := c.isolation.helperNeeds()
 	c.next = "runc" // no GPU
 	if err := errors.Join(
-		process.set("args", append([]string{helperProgram}, args...)), process.set("cwd", "/"),
-		process.set("env", []string{"GOMAXPROCS=1"}), process.set("user", map[string]int{"uid": nobody, "gid": nobody}),
-		process.set("capabilities", object{}), process.set("noNewPrivileges", true), spec.set("process", process),
+		helperProcess(process, args...), spec.set("process", process),
 		linux.set("namespaces", namespaces), limitHelper(linux, memory, processes), spec.set("linux", linux),
 		spec.set("root", map[string]any{"path": root, "readonly": true}),
 		spec.set("mounts", append([]mount{

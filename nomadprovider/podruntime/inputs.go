@@ -65,7 +65,7 @@ func override(env, with []string) []string {
 
 // inheritEnvironment gives a command in a container the environment with which the container has started.
 func (c *call) inheritEnvironment(process object) error {
-	spec, err := read(filepath.Join(filepath.Dir(c.log), specFile))
+	spec, err := c.ownSpec()
 	if err != nil {
 		return err
 	}

@@ -101,6 +101,9 @@ func join(spec object, kind, path string) error {
 
 const devShm = "/dev/shm"
 
+// shmDir is where the bundle has the pod's [devShm].
+const shmDir = "shm"
+
 // mount mounts a directory of the pod's sandbox at the given path. The openSource callback runs in the sandbox's mount
 // namespace, and must open the source directory.
 func (p *pod) mount(at string, openSource func() (dir int, err error)) error {

@@ -42,7 +42,7 @@ func (c *call) exec() error {
 			return err
 		}
 	}
-	return c.passInMemory(process)
+	return c.isolation.execute(process, m)
 }
 
 // hasGPU reports whether Nomad assigned NVIDIA GPUs to the container.

@@ -68,6 +68,9 @@ func (c *call) recordStart() {
 			if r.ImageName, r.Sandbox = n.ImageName, sandbox.ID; sandbox.ID != "" {
 				r.Address = sandbox.Address // the pod's status gets this one
 			}
+			if n.Keeper.Allocation == podruns.Allocation(n.Name) { // an ephemeral container has no start order
+				r.Kernel = n.Keeper.ID
+			}
 			r.Start(c.id, nextRun(r, podlogs.System, n.Log), time.Now())
 		})
 		if n.Log != "" {
@@ -125,11 +128,10 @@ func shuttingDown() bool {
 // message.
 func (c *call) recordEnd() {
 	n, err := c.readMetadata()
+	oomKilled, endErr := c.isolation.ended(n)
+	c.warn(endErr)
 	if err == nil && n.Log != "" {
 		err = podlogs.End(n.Log)
-	}
-	if n.Name != "" {
-		c.warn(c.isolation.forget(n.Name))
 	}
 	text, messageErr := readMessage(n.Message)
 	c.warn(errors.Join(err, messageErr, n.change(func(r *podruns.Run) {
@@ -137,7 +139,7 @@ func (c *call) recordEnd() {
 			r.Sleeper, r.WaitingID = "", ""
 		} else if r.Running() && r.ID == c.id {
 			r.End(text, time.Now())
-			r.Last().OOMKilled, r.Last().Interrupted = c.oomKilled(n.OOMCounter), c.interrupted(n.Name)
+			r.Last().OOMKilled, r.Last().Interrupted = oomKilled, c.interrupted(n.Name)
 			r.Last().Replaced = podruns.System.Replacing(n.Name, c.id)
 		}
 	})))

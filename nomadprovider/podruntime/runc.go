@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 )
 
 // inRunc is the [isolation] of a container that uses the client's kernel.
@@ -20,6 +22,17 @@ func (c inRunc) underlying() (path string, args []string, err error) {
 	path, err = find(c.next)
 	return path, c.args, err
 }
+
+func (c inRunc) holdClaims(h *claimlock.Holder) (releasable bool) {
+	h.Bundle = c.bundle // until containerd deletes it
+	return true
+}
+
+func (c inRunc) describe(m *metadata) { m.OOMCounter = c.oomCounter() }
+
+func (c inRunc) execute(process object, _ metadata) error { return c.passInMemory(process) }
+
+func (c inRunc) ended(m metadata) (oomKilled bool, err error) { return c.oomKilled(m.OOMCounter), nil }
 
 func (c inRunc) prepare(d draft, pod *pod) error {
 	if err := maskPaths(d.spec); err != nil {
@@ -44,8 +57,9 @@ func (inRunc) sleeperSign(pidFile string) string {
 
 // runc stores no environment, and the client sees its processes.
 
+func (inRunc) admit(draft, *pod) error         { return nil }
+func (inRunc) started(metadata) error          { return nil }
 func (inRunc) keepStateInMemory() error        { return nil }
 func (inRunc) created(string) error            { return nil }
 func (inRunc) prepareExec()                    {}
-func (inRunc) forget(string) error             { return nil }
 func (inRunc) sleeperMounts() ([]mount, error) { return nil, nil }

@@ -21,12 +21,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-// inGVisor is the [isolation] of a sandbox. runsc replaces runc in all calls, even for a sleeper.
+// inGVisor is the [isolation] of a container that has gVisor for itself. Only the sandboxes of earlier releases do, and
+// Nomad jobs that are no pods. runsc replaces runc in all calls, even for a sleeper.
 //
 // gVisor's network stack takes the addresses away from the devices in its network namespace. So it must not join the
 // pod's namespace. Each container gets a new one, which package vmnet connects to the pod's, like the guest of a VM.
 type inGVisor struct {
-	*call
+	inRunc
 	runsc string // its path
 	// connected waits until the container's network is ready. It is nil if there is nothing to wait for.
 	connected func() error
@@ -86,7 +87,8 @@ func (c *inGVisor) enclose(d draft, pod *pod) error {
 	if pod.proc == "" {
 		return errors.New("a sandbox cannot use the network of the Nomad client")
 	}
-	if err := c.keepTmpOnDisk(spec); err != nil {
+	mounts, err := withTmpOnDisk(c.rootOf(spec), d.placed)
+	if err := errors.Join(err, spec.set("mounts", mounts)); err != nil {
 		return fmt.Errorf("prepare the sandbox's /tmp: %w", err)
 	}
 	if err := c.confineFiles(spec); err != nil {
@@ -120,23 +122,18 @@ func (c *inGVisor) enclose(d draft, pod *pod) error {
 	return nil
 }
 
-// keepTmpOnDisk mounts the /tmp of the container's writable layer over itself. Without a mount, gVisor replaces an
+// withTmpOnDisk mounts the /tmp of the container's writable layer over itself. Without a mount, gVisor replaces an
 // empty or missing /tmp by memory (runsc/boot/vfs.go, mountTmp). Like that memory, the mount is always writable.
-func (c *call) keepTmpOnDisk(spec object) error {
+func withTmpOnDisk(root rootFS, mounts []mount) ([]mount, error) {
 	const name = "tmp"
-	root := c.rootOf(spec)
-	var mounts []mount
-	if err := spec.get("mounts", &mounts); err != nil {
-		return err
-	}
 	if slices.ContainsFunc(mounts, func(m mount) bool { return filepath.Clean(m.Destination) == "/"+name }) {
-		return nil
+		return mounts, nil
 	}
 	if empty, err := emptyDirectory(root.Path, name); !empty {
-		return err
+		return mounts, err
 	}
 	// No process has the layer yet, so the directory cannot become a link before runsc mounts it.
-	return spec.set("mounts", slices.Insert(mounts, 0, bind(filepath.Join(root.Path, name), "/"+name, false)))
+	return append([]mount{bind(filepath.Join(root.Path, name), "/"+name, false)}, mounts...), nil
 }
 
 // emptyDirectory reports whether an image has nothing at a name, except an empty directory. It then makes sure that the
@@ -182,14 +179,7 @@ func newNetwork() (path string, err error) {
 			return err
 		}
 		path = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)
-		socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-		if err != nil {
-			return err
-		}
-		defer unix.Close(socket)
-		lo, _ := unix.NewIfreq("lo") // the name is valid
-		lo.SetUint16(unix.IFF_UP)
-		return unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, lo)
+		return gvisor.LoopbackUp()
 	})
 	return path, err
 }
@@ -231,7 +221,12 @@ func (c *inGVisor) prepareExec() {
 	}
 }
 
-func (c *inGVisor) forget(name string) error { return gvisor.Forget(podruns.Allocation(name), c.id) }
+func (c *inGVisor) ended(m metadata) (oomKilled bool, err error) {
+	if m.Name != "" {
+		err = gvisor.Forget(podruns.Allocation(m.Name), c.id)
+	}
+	return c.oomKilled(m.OOMCounter), err
+}
 
 // gVisor has several processes, and threads for each CPU.
 func (*inGVisor) helperNeeds() (memory, processes int64) { return 128 << 20, 1024 }

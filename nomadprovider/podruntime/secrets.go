@@ -47,10 +47,19 @@ func inMemory(dir string) bool {
 
 // passInMemory gives runc the specification of a command in a file without a name. containerd's own file is in /tmp.
 func (c *call) passInMemory(process object) error {
-	fd, err := unix.MemfdCreate("process", 0) // runc inherits it, and does not pass it on
+	f, err := inMemoryFile(process)
 	if err != nil {
-		return fmt.Errorf("create a file in memory: %w", err)
+		return err
 	}
+	fd, err := unix.Dup(int(f.Fd())) // runc inherits the copy, and does not pass it on
 	c.replacePath(&c.process, "/proc/self/fd/"+strconv.Itoa(fd))
-	return process.write(c.process)
+	return errors.Join(err, f.Close())
+}
+
+func inMemoryFile(o object) (*os.File, error) {
+	fd, err := unix.MemfdCreate("process", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, fmt.Errorf("create a file in memory: %w", err)
+	}
+	return os.NewFile(uintptr(fd), "process"), o.write("/proc/self/fd/" + strconv.Itoa(fd))
 }

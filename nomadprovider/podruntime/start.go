@@ -17,12 +17,14 @@ import (
 // runsc notices a missing program only now, and the sandbox then exits with [runtimespec.StartErrorCode] by itself. runc
 // fails if the kernel has just killed its process. Nomad must see both as an ordinary exit; see [call.replaceFailed].
 func (c *call) start() error {
+	m, _ := c.readMetadata() // without it, an error fails the start
 	if err := c.runNext(); err != nil {
-		m, _ := c.readMetadata() // without it, the start fails
 		if m.Message == "" || !exits(m.PIDFile) {
 			return err
 		}
 		c.warn(writeMessage(m.Message, runtimespec.StartError+explain(err.Error(), m.MemoryLimit)))
+	} else if err := c.isolation.started(m); err != nil {
+		c.warn(writeMessage(m.Message, runtimespec.StartError+err.Error()))
 	}
 	c.recordStart()
 	os.Exit(0)

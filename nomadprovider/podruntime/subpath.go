@@ -33,7 +33,7 @@ func (c *call) subPaths(mounts []mount, want *runtimespec.Container, address str
 		if err := bindSubPath(mounts[i].Source, sub, at); err != nil {
 			return subPathError(mounts[i].Destination, err)
 		}
-		mounts[i].Source = at
+		mounts[i].whole, mounts[i].subPath, mounts[i].Source = mounts[i].Source, sub.Path, at
 	}
 	return nil
 }

@@ -34,14 +34,8 @@ func ConnectSandbox(podPath, sandboxPath string) error {
 		return err
 	}
 	defer sandbox.Close()
-	var up *uplink
-	if err := pod.Do(func() (err error) { up, err = findUplink(); return err }); err != nil {
-		return err
-	}
-	// All sandboxes of a pod have the same MAC, so that the neighbours need not learn a new one after a restart.
-	sum := sha256.Sum256(slices.Concat(up.link.Attrs().HardwareAddr, up.address.Addr().AsSlice()))
-	mac := append(net.HardwareAddr{0x02}, sum[:5]...)
-	if err := sourcefilter.ChangeMAC(pod, mac); err != nil {
+	up, mac, err := handOver(pod)
+	if err != nil {
 		return err
 	}
 	err = pod.Do(func() error {
@@ -54,6 +48,17 @@ func ConnectSandbox(podPath, sandboxPath string) error {
 		return err
 	}
 	return sandbox.Do(func() error { return configure(up) })
+}
+
+// handOver chooses the MAC of a pod's own kernel, and lets it pass the filter for source addresses.
+func handOver(pod *netdial.Namespace) (up *uplink, mac net.HardwareAddr, err error) {
+	if err := pod.Do(func() (err error) { up, err = findUplink(); return err }); err != nil {
+		return nil, nil, err
+	}
+	// All kernels of a pod have the same MAC, so that the neighbours need not learn a new one after a restart.
+	sum := sha256.Sum256(slices.Concat(up.link.Attrs().HardwareAddr, up.address.Addr().AsSlice()))
+	mac = append(net.HardwareAddr{0x02}, sum[:5]...)
+	return up, mac, sourcefilter.ChangeMAC(pod, mac)
 }
 
 // makeVeth replaces the tap by a veth pair. The other end has the given MAC, and is in the namespace at path.
@@ -89,11 +94,7 @@ func configure(up *uplink) error {
 	if err := errors.Join(netlink.AddrAdd(link, address), netlink.LinkSetUp(link)); err != nil {
 		return fmt.Errorf("set the sandbox's address: %w", err)
 	}
-	routes := slices.Clone(up.routes)
-	if up.gateway.IsValid() {
-		routes = append(routes, route{netip.PrefixFrom(netip.IPv4Unspecified(), 0), up.gateway})
-	}
-	for _, r := range routes {
+	for _, r := range up.allRoutes() {
 		add := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(r.to), Scope: unix.RT_SCOPE_LINK}
 		if r.gateway.IsValid() {
 			add.Gw, add.Scope, add.Flags = r.gateway.AsSlice(), unix.RT_SCOPE_UNIVERSE, int(netlink.FLAG_ONLINK)

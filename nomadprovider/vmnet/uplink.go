@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -74,6 +75,14 @@ func (u *uplink) readRoutes() error {
 		}
 	}
 	return nil
+}
+
+// allRoutes returns the routes with the default one.
+func (u *uplink) allRoutes() []route {
+	if !u.gateway.IsValid() {
+		return u.routes
+	}
+	return append(slices.Clone(u.routes), route{netip.PrefixFrom(netip.IPv4Unspecified(), 0), u.gateway})
 }
 
 func prefix(n *net.IPNet) (netip.Prefix, bool) {

@@ -9,6 +9,8 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 
 // Runtime is the name of the runtime in the Docker engine and in jobs.
@@ -110,8 +112,10 @@ type Container struct {
 	Inputs bool `json:"inputs,omitempty"`
 	// Mounts is true if the container waits until the agent has prepared the volumes of its pod.
 	Mounts bool `json:"mounts,omitempty"`
-	// Offline is true if a container of [SandboxRuntime] gets only a loopback device.
+	// Offline is true if the container's own kernel gets only a loopback device.
 	Offline bool `json:"offline,omitempty"`
+	// Kernel is set if the pod has one kernel for all its containers.
+	Kernel *podkernel.Spec `json:"kernel,omitempty"`
 }
 
 // AliasRepository is the repository of all aliases. Nothing can listen on port 0, so a pull from it fails at once.

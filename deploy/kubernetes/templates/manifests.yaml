@@ -1,6 +1,6 @@
 {{- /* These manifests are not templates, because the development cluster applies them without Helm. */}}
-{{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "storage.yaml"
-  "webhook.yaml" "volumeroles.yaml" }}
+{{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "vmpod.yaml"
+  "storage.yaml" "webhook.yaml" "volumeroles.yaml" }}
 {{- include "nomad-kubelet.checkSite" . }}
 {{- $suffix := include "nomad-kubelet.suffix" . }}
 {{- $nodes := include "nomad-kubelet.nodeNames" . | fromJsonArray }}
@@ -11,10 +11,13 @@
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}
 {{- $images := list }}
 {{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
-  {{- /* Without the class, no pod can ask for gVisor and get a runtime of the operator that has only its name. */}}
+  {{- /* Without the class, no pod can ask for a kernel and get a runtime of the operator that has only its name. */}}
   {{- $runtimes := .runtimes | default dict }}
   {{- if and (hasKey $runtimes "nomad-sandbox") (not (dig "nomad-sandbox" "sandbox" false $runtimes)) }}
     {{- $files = without $files "sandbox.yaml" }}
+  {{- end }}
+  {{- if and (hasKey $runtimes "nomad-vm-pod") (not (dig "nomad-vm-pod" "vmPod" false $runtimes)) }}
+    {{- $files = without $files "vmpod.yaml" }}
   {{- end }}
   {{- if .burst }}
     {{- $files = append $files "burst/burst.yaml" }}

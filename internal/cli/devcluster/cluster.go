@@ -209,7 +209,7 @@ func (c *Cluster) resume() error {
 	if err != nil {
 		return checkNoUserFiles(c.opts.Dir)
 	}
-	c.opts.VMNetwork = old.opts.VMNetwork
+	c.opts.VMNetwork, c.opts.KernelRights = old.opts.VMNetwork, old.opts.KernelRights
 	changedNomad := old.changes.AgentJob || old.changes.Docker != nil || len(old.changes.Images) > 0
 	changedKubernetes := (!old.ownKubernetes() || !c.ownKubernetes()) && exists(c.KubeconfigFile())
 	if !old.anyRunning() && !changedNomad && !changedKubernetes {

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	deploykubernetes "github.com/nomad-kubelet/nomad-kubelet/deploy/kubernetes"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -65,7 +66,7 @@ func (c *Cluster) runtimeClasses() []string {
 	if c.opts.NotInstalled {
 		return nil
 	}
-	classes := []string{"nomad-vm", translate.SandboxClass}
+	classes := []string{"nomad-vm", translate.SandboxClass, vmpod.Class}
 	if c.opts.MockRuntime {
 		classes = append(classes, "nomad-mock")
 	}
@@ -75,6 +76,7 @@ func (c *Cluster) runtimeClasses() []string {
 // chartClasses are the RuntimeClasses of the Helm chart. They send their pods to the virtual node.
 var chartClasses = map[string]string{
 	"nomad-vm": deploykubernetes.VMClass, translate.SandboxClass: deploykubernetes.Sandbox,
+	vmpod.Class: deploykubernetes.VMPod,
 }
 
 // applyObjects creates the objects that nomad-kubelet needs in Kubernetes.

@@ -136,6 +136,11 @@ type Options struct {
 	// VMNetwork is the key defaultVMNetwork. A cluster keeps the value of its first start.
 	VMNetwork string `json:"vmNetwork,omitempty"`
 
+	// VMPods lets the client run the RuntimeClass nomad-vm-pod, with emulation if it lacks KVM.
+	VMPods bool `json:"vmPods,omitempty"`
+	// KernelRights is the key defaultKernelRights. It also keeps its first value.
+	KernelRights bool `json:"kernelRights,omitempty"`
+
 	// Timeout limits the wait for each component. The default is 90 seconds.
 	Timeout time.Duration `json:"timeout,omitempty"`
 	// Out receives a line for each step. It can be nil.
@@ -218,6 +223,9 @@ func (o *Options) complete() error {
 	}
 	if o.Sandbox && o.NomadAddress != "" {
 		return errors.New("--sandbox does not work with --nomad-address: remove one of the flags")
+	}
+	if o.VMPods && o.NomadAddress != "" {
+		return errors.New("--vm-pods does not work with --nomad-address: remove one of the flags")
 	}
 	if o.NodePerClient && o.Kubeconfig != "" {
 		return errors.New("--node-per-client does not work with --kubeconfig: remove one of the flags")

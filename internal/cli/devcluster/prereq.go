@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
 )
 
 // Prerequisite is something that must be installed on the machine.
@@ -54,6 +55,10 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 		list = append(list,
 			Prerequisite{"Docker engine", "docker.io", program("dockerd")},
 			Prerequisite{"static busybox", "busybox-static", func() bool { _, err := StaticBusybox(); return err == nil }})
+	}
+	if o.VMPods {
+		list = append(list, Program("qemu-system-x86_64", "qemu-system-x86"), Program("depmod", "kmod"), DebianKeys(),
+			Prerequisite{"virtiofsd", virtiofsdPackage(), func() bool { return vmparts.Virtiofsd() != "" }})
 	}
 	if !o.VMImage {
 		return list

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -54,12 +55,14 @@ func (c *Cluster) Config() *config.Config {
 	if c.opts.NoTaints {
 		node.Taints = &[]corev1.Taint{}
 	}
+	if c.opts.MockRuntime || c.opts.VMPods {
+		node.Runtimes = map[string]translate.Runtime{}
+	}
 	if c.opts.MockRuntime {
-		node.Runtimes = map[string]translate.Runtime{
-			"nomad-mock": {
-				Driver: translate.DriverMock, Config: map[string]any{"run_for": "8760h"},
-			},
-		}
+		node.Runtimes["nomad-mock"] = translate.Runtime{Driver: translate.DriverMock, Config: map[string]any{"run_for": "8760h"}}
+	}
+	if c.opts.VMPods {
+		node.Runtimes[vmpod.Class] = translate.Runtime{Driver: translate.DriverDocker, VMPod: true, AllowEmulation: true}
 	}
 	if c.opts.PodNetwork {
 		node.Network, node.ClusterDNS = translate.NetworkNetbridge, []string{nodeLocalDNS, clusterDNS}
@@ -81,7 +84,7 @@ func (c *Cluster) Config() *config.Config {
 		Kubelet:      config.Kubelet{Port: c.Ports.Kubelet, NodeIP: c.opts.NodeIP},
 		VirtualNodes: []config.VirtualNode{node},
 
-		DefaultVMNetwork: c.opts.VMNetwork,
+		DefaultVMNetwork: c.opts.VMNetwork, DefaultKernelRights: c.opts.KernelRights,
 		// After a kill, the next start waits this long.
 		LeaderElection: config.LeaderElection{LeaseDuration: metav1.Duration{Duration: LeaseDuration}},
 		// The disk is shared with everything else on a developer's machine, and is often almost full.

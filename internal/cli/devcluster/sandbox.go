@@ -6,12 +6,20 @@ import (
 	"path/filepath"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // dockerRuntimes returns Docker's setting "runtimes". program is the path of nomad-kubelet's runtime.
 func (c *Cluster) dockerRuntimes(program string) (map[string]any, error) {
 	runtimes := map[string]any{runtimespec.Runtime: map[string]any{"path": program}}
+	if c.opts.VMPods {
+		kernel, err := c.vmPodKernel(context.Background(), filepath.Dir(program))
+		if err != nil {
+			return nil, fmt.Errorf("prepare VM pods: %w", err)
+		}
+		runtimes[vmpod.Runtime] = vmpod.DockerRuntime(program, kernel)
+	}
 	if !c.opts.Sandbox {
 		return runtimes, nil
 	}

@@ -5,17 +5,14 @@ import (
 	"context"
 	"debug/elf"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
-
 	deploydev "github.com/nomad-kubelet/nomad-kubelet/deploy/dev"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/initrd"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 )
 
@@ -96,7 +93,7 @@ func (p vmPackages) modules(names []string) (map[string][]byte, error) {
 	found := map[string][]byte{}
 	err = filepath.WalkDir(filepath.Dir(list), func(path string, _ fs.DirEntry, err error) error {
 		if name, _, ok := strings.Cut(filepath.Base(path), ".ko"); err == nil && ok && slices.Contains(names, name) {
-			if found[name], err = readModule(path); err != nil {
+			if found[name], err = initrd.ReadModule(path); err != nil {
 				return fmt.Errorf("read the module %s: %w", filepath.Base(path), err)
 			}
 		}
@@ -112,24 +109,4 @@ func (p vmPackages) modules(names []string) (map[string][]byte, error) {
 		}
 	}
 	return found, nil
-}
-
-func readModule(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	switch filepath.Ext(path) {
-	case ".ko":
-		return data, nil
-	case ".zst":
-		return zstd.DecodeTo(nil, data)
-	case ".xz":
-		r, err := xz.NewReader(bytes.NewReader(data))
-		if err != nil {
-			return nil, err
-		}
-		return io.ReadAll(r)
-	}
-	return nil, fmt.Errorf("unknown compression %s", filepath.Ext(path))
 }

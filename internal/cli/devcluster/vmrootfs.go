@@ -1,7 +1,6 @@
 package devcluster
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -10,6 +9,7 @@ import (
 	"strings"
 
 	deploydev "github.com/nomad-kubelet/nomad-kubelet/deploy/dev"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/initrd"
 )
 
 // vmModules are the kernel modules of the demo VM. The VM loads them in this order, so list each module after its
@@ -124,29 +124,28 @@ fi
 	"etc/group":              "root:x:0:\n",
 }
 
-// initramfs returns the VM's initial RAM disk, which contains the complete system. It is not compressed,
-// because that saves CPU time in an emulated boot.
+// initramfs returns the VM's initial RAM disk, which contains the complete system.
 func initramfs(packages vmPackages) ([]byte, error) {
 	program, applets, err := busybox(packages.path("bin/busybox"))
 	if err != nil {
 		return nil, err
 	}
-	var a cpio
+	var a initrd.Archive
 	for _, dir := range []string{
 		"bin", "dev", "etc", "etc/acpi", "etc/acpi/PWRF", "lib", "proc", "root", "run", "seed", "sys", "tmp",
 		"var", "var/log", "var/run", "www", vmLibraries,
 	} {
-		a.add(dir, 0o040755, nil)
+		a.Add(dir, 0o040755, nil)
 	}
-	a.add("bin/busybox", 0o100755, program)
+	a.Add("bin/busybox", 0o100755, program)
 	for _, name := range applets {
-		a.add("bin/"+name, 0o120777, []byte("busybox"))
+		a.Add("bin/"+name, 0o120777, []byte("busybox"))
 	}
-	a.add("sbin", 0o120777, []byte("bin"))
+	a.Add("sbin", 0o120777, []byte("bin"))
 	for name, text := range vmFiles {
-		a.add(name, 0o100755, []byte(text))
+		a.Add(name, 0o100755, []byte(text))
 	}
-	a.add("lib64", 0o120777, []byte(vmLibraries))
+	a.Add("lib64", 0o120777, []byte(vmLibraries))
 	agent, err := packages.withLibraries("sbin/qemu-ga")
 	if err != nil {
 		return nil, err
@@ -156,37 +155,14 @@ func initramfs(packages vmPackages) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		a.add(name, 0o100755, data)
+		a.Add(name, 0o100755, data)
 	}
 	modules, err := packages.modules(vmModules)
 	if err != nil {
 		return nil, err
 	}
 	for name, data := range modules {
-		a.add("lib/"+name+".ko", 0o100644, data)
+		a.Add("lib/"+name+".ko", 0o100644, data)
 	}
-	a.add("TRAILER!!!", 0, nil)
-	return a.buf.Bytes(), nil
-}
-
-// cpio writes an archive in the format of initial RAM disks (newc).
-type cpio struct {
-	buf bytes.Buffer
-	ino int
-}
-
-func (a *cpio) add(name string, mode int, data []byte) {
-	a.ino++
-	fmt.Fprintf(&a.buf, "070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x",
-		a.ino, mode, 0, 0, 1, 0, len(data), 0, 0, 0, 0, len(name)+1, 0)
-	a.buf.WriteString(name + "\x00")
-	a.pad()
-	a.buf.Write(data)
-	a.pad()
-}
-
-func (a *cpio) pad() {
-	for a.buf.Len()%4 != 0 {
-		a.buf.WriteByte(0)
-	}
+	return a.Finish(), nil
 }

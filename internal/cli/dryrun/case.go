@@ -58,15 +58,16 @@ func (m *manifests) newCase(p dryRunPod, to target, run offload.Mode, neighbours
 			c.rejections = append(c.rejections, translate.Rejection{Field: f.Field, Reason: f.Message()})
 		}
 	}
-	sandbox := m.storage.site.Object(translate.SandboxClass)
 	if run == offload.Sandbox {
-		spec.RuntimeClassName = new(cmp.Or(ptr.Deref(spec.RuntimeClassName, ""), sandbox))
+		spec.RuntimeClassName = new(cmp.Or(ptr.Deref(spec.RuntimeClassName, ""), to.node.ClassForSandboxes()))
 		spec.NodeSelector = labels.Merge(spec.NodeSelector, labels.Set{nodelabels.Sandbox: "true"})
 	}
-	if ptr.Deref(spec.RuntimeClassName, "") == sandbox && len(spec.Overhead) == 0 {
+	for _, manifest := range []string{deploykubernetes.Sandbox, deploykubernetes.VMPod} {
 		var class nodev1.RuntimeClass
-		_ = yaml.Unmarshal([]byte(deploykubernetes.Sandbox), &class) // our own file
-		spec.Overhead = class.Overhead.PodFixed
+		if spec.RuntimeClassName != nil && len(spec.Overhead) == 0 && yaml.Unmarshal([]byte(manifest), &class) == nil &&
+			*spec.RuntimeClassName == m.storage.site.Object(class.Name) {
+			spec.Overhead = class.Overhead.PodFixed
+		}
 	}
 	m.storage.bindClaims(&c, run)
 	if in.Node.NetworkPolicies || spec.HostNetwork || m.ignoresPolicies[pod.Namespace] {

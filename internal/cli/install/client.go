@@ -22,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -52,6 +53,8 @@ type Client struct {
 	CNIConfigDir string
 	// EtcDir has the settings of the operating system.
 	EtcDir string
+	// VMKernel is the kernel of VM pods: a path, or vmpod.OwnKernel. If it is empty, the present setting stays.
+	VMKernel string
 }
 
 func (c Client) networkFile() string { return filepath.Join(c.CNIConfigDir, "netbridge.conflist") }
@@ -86,6 +89,9 @@ func (c Client) Setup() (p ClientPlan, err error) {
 	if runsc, _ := c.findRunsc(); runsc != "" { // WriteWarnings reports the error
 		entries[runtimespec.SandboxRuntime] = gvisor.DockerRuntime(program, runsc)
 	}
+	if entries[vmpod.Runtime], err = c.vmPodRuntime(program); err != nil {
+		return p, err
+	}
 	p.extend(reloadDocker, func(p *Plan) { err = c.setRuntimes(p, entries) })
 	p.extend(restartNomad, func(p *Plan) {
 		p.createFile(c.networkFile(), dummyCNIConfig, "It has no effect until you install the pod network.")
@@ -110,6 +116,7 @@ func (c Client) WriteWarnings(w io.Writer) error {
 	var docker hostcheck.Docker
 	c.peekAtDocker(&docker)
 	r := report.Report{Checks: append(hostcheck.Machine(os.DirFS("/"), docker), c.sandboxWarnings()...)}
+	r.Add(hostcheck.VMPods(c.vmKernel(), c.Source)...)
 	r.Add(hostcheck.KubeProxy(os.DirFS("/"))...)
 	r.Add(hostcheck.Firewalld("this machine", hostcheck.NomadBridge)...)
 	r.Add(hostcheck.GuestProgram(c.Source)...)
@@ -201,7 +208,7 @@ func (c Client) Remove() (p ClientPlan, err error) {
 		return p, err
 	}
 	p.extend(reloadDocker, func(p *Plan) {
-		err = c.setRuntimes(p, map[string]any{runtimespec.Runtime: nil, runtimespec.SandboxRuntime: nil})
+		err = c.setRuntimes(p, map[string]any{runtimespec.Runtime: nil, runtimespec.SandboxRuntime: nil, vmpod.Runtime: nil})
 	})
 	if err != nil {
 		return p, err

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -64,7 +65,8 @@ func (c Client) isPodBundle(dir string) bool {
 		return false
 	}
 	ours := filepath.Join(c.ProgramDir, runtimeProgram)
-	if strings.HasPrefix(filepath.Base(string(runtime)), runtimespec.SandboxRuntime) {
+	if name := filepath.Base(string(runtime)); strings.HasPrefix(name, runtimespec.SandboxRuntime) ||
+		strings.HasPrefix(name, vmpod.Runtime) {
 		script, _ := os.ReadFile(string(runtime)) // Docker writes a script for a runtime that has arguments
 		return bytes.Contains(script, []byte(ours))
 	}

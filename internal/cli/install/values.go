@@ -191,6 +191,7 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id s
 	type settings struct {
 		Cluster       string              `json:"cluster"`
 		VMNetwork     string              `json:"defaultVMNetwork"`
+		KernelRights  bool                `json:"defaultKernelRights"`
 		Kubelet       config.Kubelet      `json:"kubelet,omitzero"`
 		NodeLabels    map[string]string   `json:"nodeLabels,omitempty"`
 		Nomad         config.Nomad        `json:"nomad"`
@@ -202,7 +203,7 @@ func firstValues(nomad config.Nomad, needs platform.Values, name site.Name, id s
 		{"name": name.Object(config.DefaultVirtualNode), "nodePool": config.DefaultNodePool, "namespace": "kubernetes"},
 	}
 	all := settings{
-		name.Cluster(id), translate.VMNetworkTap, needs.Kubelet, needs.Labels, nomad, config.SafePriority, name, nodes,
+		name.Cluster(id), translate.VMNetworkTap, true, needs.Kubelet, needs.Labels, nomad, config.SafePriority, name, nodes,
 	}
 	return encodeValues(chart, all)
 }

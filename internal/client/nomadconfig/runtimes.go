@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/hcl1"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -41,7 +42,7 @@ func Runtimes(files []string, started time.Time) (r readiness.Runtimes, err erro
 		return fmt.Sprintf(`allow_runtimes of plugin "docker" in %s lacks %q: `+
 			"run nomad-kubelet client-setup on the client, and restart Nomad", cmp.Or(deciding, "Nomad's files"), runtime)
 	}
-	r.Runtime, r.Sandbox = cause(runtimespec.Runtime), cause(runtimespec.SandboxRuntime)
+	r.Runtime, r.Sandbox, r.VMPod = cause(runtimespec.Runtime), cause(runtimespec.SandboxRuntime), cause(vmpod.Runtime)
 	return r, nil
 }
 

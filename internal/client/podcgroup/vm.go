@@ -18,8 +18,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 )
 
-// VM is the cgroup of a qemu process and its helpers. It exists from [VM.Join] to [VM.Remove]. At other times, the
-// methods do nothing. So a qemu that an earlier release has started keeps running without limits.
+// VM is the cgroup of a qemu process and its helpers, or of a keeper. It exists from [VM.Join] to [VM.Remove]. At
+// other times, the methods do nothing. So a qemu that an earlier release has started keeps running without limits.
 //
 // Newer versions of Nomad start qemu in a cgroup of its task, and stop it through that. qemu then stays there, and that
 // cgroup gets the limits. Otherwise, qemu is in the cgroup of Nomad itself, and moves to a new one below Parent.
@@ -49,9 +49,17 @@ var controllers = []string{"cpu", "memory", "pids"}
 // that none of its units needs, which would drop the limits. The kernel refuses that while a child passes them on.
 const vmLeaf = "qemu"
 
+const vmPrefix = "vm_"
+
+// AllocationOfVM returns the allocation for the path of a cgroup that [VM.Join] has made, or "".
+func AllocationOfVM(cgroup string) string {
+	_, rest, _ := strings.Cut(cgroup, "/"+vmPrefix)
+	return strings.TrimSuffix(rest, "/"+vmLeaf)
+}
+
 // place chooses the cgroups for a process with the given content of /proc/PID/cgroup.
 func (c VM) place(current string, v2 bool) (placement, error) {
-	p, name := placement{Dirs: map[string]string{}, V2: v2}, "vm_"+c.Allocation
+	p, name := placement{Dirs: map[string]string{}, V2: v2}, vmPrefix+c.Allocation
 	own := path.Join("/", cmp.Or(c.Parent, "nomad"), name)
 	if v2 {
 		own = path.Join("/", cmp.Or(c.Parent, "nomad.slice"), name, vmLeaf)

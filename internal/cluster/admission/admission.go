@@ -28,6 +28,7 @@ const Meta = "admission"
 type Record struct {
 	Driver      string `json:"driver"`
 	Sandbox     bool   `json:"sandbox,omitempty"`
+	VMPod       bool   `json:"vmPod,omitempty"`
 	HostNetwork bool   `json:"hostNetwork,omitempty"`
 	// Annotations has the pod's [annotations.Fixed].
 	Annotations map[string]string `json:"annotations,omitempty"`
@@ -73,7 +74,7 @@ type Volume struct {
 func New(pod *corev1.Pod, node *translate.NodeProfile) Record {
 	runtime := node.Runtimes[class(pod)]
 	return Record{
-		Driver: cmp.Or(runtime.Driver, translate.DriverDocker), Sandbox: runtime.Sandbox,
+		Driver: cmp.Or(runtime.Driver, translate.DriverDocker), Sandbox: runtime.Sandbox, VMPod: runtime.VMPod,
 		HostNetwork: node.Network == translate.NetworkHost, Annotations: annotations.Fixed.Of(pod.Annotations),
 		Tap: runtime.Config[translate.ConfigNetwork] == translate.VMNetworkTap,
 	}

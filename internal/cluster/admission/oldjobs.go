@@ -24,7 +24,7 @@ func FromJob(pod *corev1.Pod, node *translate.NodeProfile, job *api.Job) Record 
 	r := New(pod, node)
 	for _, group := range job.TaskGroups {
 		for _, task := range group.Tasks {
-			r.Driver, r.Sandbox = task.Driver, task.Config["runtime"] == runtimespec.SandboxRuntime
+			r.Driver, r.Sandbox, r.VMPod = task.Driver, task.Config["runtime"] == runtimespec.SandboxRuntime, false
 			if args, _ := task.Config["args"].([]any); r.Driver == translate.DriverQemu {
 				r.readMachine(args, node.HostAccess.ImagePaths)
 			}

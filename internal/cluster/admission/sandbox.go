@@ -16,7 +16,7 @@ func requiresSandbox(pod *corev1.Pod) bool {
 // checkSandbox rejects a pod that requires gVisor, if its runtime does not use it, and is no VM that the node
 // accepts instead. The requirement is a node selector, because nobody can remove that from a pod.
 func checkSandbox(pod *corev1.Pod, r Record, node *translate.NodeProfile) error {
-	if !requiresSandbox(pod) || r.Sandbox && r.Driver == translate.DriverDocker {
+	if !requiresSandbox(pod) || (r.Sandbox || r.VMPod && node.SandboxAcceptsVMPods) && r.Driver == translate.DriverDocker {
 		return nil
 	}
 	if r.Driver == translate.DriverQemu && node.SandboxAcceptsVMs {
@@ -24,6 +24,8 @@ func checkSandbox(pod *corev1.Pod, r Record, node *translate.NodeProfile) error 
 	}
 	fix := "use " + translate.SandboxClass
 	switch {
+	case r.VMPod:
+		fix += ", or set virtualNodes[].sandboxClass to the class"
 	case class(pod) == translate.SandboxClass:
 		fix = "set sandbox: true for it in virtualNodes[].runtimes"
 	case r.Driver == translate.DriverDocker:

@@ -39,6 +39,8 @@ func (r Record) fixedKind(pod *corev1.Pod) string {
 		return "a pod of driver " + r.Driver
 	case r.Sandbox:
 		return "a sandbox"
+	case r.VMPod:
+		return "a VM pod"
 	case own != nil && podsize.Amounts(own) != inputs.Amounts{}:
 		return "a pod with pod-level resources"
 	}

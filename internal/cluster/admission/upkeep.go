@@ -30,9 +30,10 @@ func (r Record) copyOf(pod *corev1.Pod) *corev1.Pod {
 
 // Node returns the pod's node with the admitted runtime, network and sizing.
 func (r Record) Node(pod *corev1.Pod, node translate.NodeProfile) translate.NodeProfile {
-	runtime := translate.Runtime{Driver: r.Driver, Sandbox: r.Sandbox}
+	runtime := translate.Runtime{Driver: r.Driver, Sandbox: r.Sandbox, VMPod: r.VMPod}
 	if now := node.Runtimes[class(pod)]; now.Driver == r.Driver && r.Driver != translate.DriverQemu {
-		runtime.Config = now.Config // for ephemeral containers
+		// These are for ephemeral containers. Their client is that of the pod, whatever it has.
+		runtime.Config, runtime.KernelRights, runtime.AllowEmulation = now.Config, now.KernelRights, r.VMPod
 	} else if r.Tap {
 		runtime.Config = map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}
 	}

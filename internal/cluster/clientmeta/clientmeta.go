@@ -66,10 +66,12 @@ func Of(c nomadclients.ClientInfo, r *readiness.Report, n PodNetwork, jobs Failu
 	switch runtimes := r.Runtimes; {
 	case runtimes.Changed == "":
 		meta[string(readiness.Runtime)], meta[string(readiness.Sandbox)] = line(runtimes.Runtime), line(runtimes.Sandbox)
+		meta[string(readiness.VMPod)] = line(runtimes.VMPod)
 	case c.Agent == "" && c.LastDrain == nil: // for any other client, the earlier verdict is still about this process
 		restart := "Nomad has not read " + runtimes.Changed + " since its last change: restart Nomad"
 		meta[string(readiness.Runtime)] = line(cmp.Or(runtimes.Runtime, restart))
 		meta[string(readiness.Sandbox)] = line(cmp.Or(runtimes.Sandbox, restart))
+		meta[string(readiness.VMPod)] = line(cmp.Or(runtimes.VMPod, restart))
 	}
 	var cause string
 	switch {

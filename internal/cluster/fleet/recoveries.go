@@ -42,7 +42,7 @@ func abilities(c nomadclients.ClientInfo) []string {
 		return nil
 	}
 	all := slices.Concat(c.Drivers, strings.Split(c.Meta[podmount.Meta], ","), []string{c.Status, c.Agent})
-	for _, p := range []readiness.Problem{readiness.Agent, readiness.Runtime, readiness.Sandbox, readiness.Network} {
+	for _, p := range []readiness.Problem{readiness.Agent, readiness.Runtime, readiness.Sandbox, readiness.VMPod, readiness.Network} {
 		if p.In(c.Meta) == "" {
 			all = append(all, string(p))
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -16,7 +17,7 @@ func (c ClientInfo) Unready(runtime translate.Runtime, network translate.Network
 	}
 	lack, _ := c.Lacks(runtime)
 	cause := cmp.Or(readiness.Agent.In(c.Meta), lack)
-	if runtime.Driver == translate.DriverDocker && !runtime.Sandbox {
+	if runtime.Driver == translate.DriverDocker && !runtime.Sandbox && !runtime.VMPod {
 		cause = cmp.Or(cause, readiness.Runtime.In(c.Meta))
 	}
 	if network == translate.NetworkNetbridge {
@@ -31,11 +32,24 @@ func (c ClientInfo) Lacks(runtime translate.Runtime) (cause string, known bool) 
 	switch {
 	case runtime.Driver == translate.DriverQemu && !c.QEMU:
 		return "it lacks qemu", true
+	case runtime.VMPod:
+		return c.lacksVMPods(runtime)
 	case !runtime.Sandbox:
 		return "", true
 	case len(c.DockerRuntimes) > 0 && !slices.Contains(c.DockerRuntimes, runtimespec.SandboxRuntime):
 		return "it lacks gVisor", true
 	}
 	cause = readiness.Sandbox.In(c.Meta)
+	return cause, cause != "" || len(c.DockerRuntimes) > 0
+}
+
+func (c ClientInfo) lacksVMPods(runtime translate.Runtime) (cause string, known bool) {
+	switch {
+	case len(c.DockerRuntimes) > 0 && !slices.Contains(c.DockerRuntimes, vmpod.Runtime):
+		return "it is not set up for VM pods", true
+	case c.Accelerator != translate.AcceleratorKVM && !runtime.AllowEmulation:
+		return "it lacks KVM", true
+	}
+	cause = readiness.VMPod.In(c.Meta)
 	return cause, cause != "" || len(c.DockerRuntimes) > 0
 }

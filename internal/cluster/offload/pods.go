@@ -60,7 +60,7 @@ func (s *Server) reviewPod(ctx context.Context, pod *corev1.Pod, mode Mode) (v v
 		err = fmt.Errorf("%w\nto run the pod on the regular nodes, label it %s=%s", err, LabelRun, Never)
 	}
 	if err == nil && mode == Sandbox {
-		err = s.useSandbox(ctx, d)
+		err = s.useSandbox(ctx, d, nodes[0].ClassForSandboxes())
 	}
 	if err == nil {
 		nodes, err = s.accepting(ctx, &d.Pod, nodes, around)
@@ -98,15 +98,14 @@ func (s *Server) accepting(
 	return nodes, nil
 }
 
-// useSandbox makes a pod require gVisor.
-func (s *Server) useSandbox(ctx context.Context, d *draft) error {
+// useSandbox makes a pod require its own kernel. name is the class for a pod that has none.
+func (s *Server) useSandbox(ctx context.Context, d *draft, name string) error {
 	if d.selectLabel(nodelabels.Sandbox, "true"); d.Spec.NodeSelector[nodelabels.Sandbox] != "true" {
 		return fmt.Errorf(`spec.nodeSelector[%s]: the pods of this namespace need "true": remove it`, nodelabels.Sandbox)
 	}
 	if ptr.Deref(d.Spec.RuntimeClassName, "") != "" {
 		return nil
 	}
-	name := s.config.Site.Object(translate.SandboxClass)
 	d.Spec.RuntimeClassName, d.added.Class = &name, true
 	// The API server would add the rest from the class, but not to our record, and then call the webhook again.
 	class, err := recent(s.answers, "classes/"+name, func() (*nodev1.RuntimeClass, error) {

@@ -34,6 +34,9 @@ func program(r translate.Runtime) (name, page string) {
 	if r.Sandbox {
 		return "gVisor", "docs/pods/sandboxes.md"
 	}
+	if r.VMPod {
+		return "the software for VM pods", "docs/pods/vm-pods.md"
+	}
 	return "qemu", "docs/vms/overview.md"
 }
 

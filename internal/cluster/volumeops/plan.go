@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -239,6 +240,8 @@ func (p *planner) checkAlike(old, c client) error {
 	case slices.Contains(old.DockerRuntimes, runtimespec.SandboxRuntime) &&
 		!slices.Contains(c.DockerRuntimes, runtimespec.SandboxRuntime):
 		difference = "lacks gVisor"
+	case slices.Contains(old.DockerRuntimes, vmpod.Runtime) && !slices.Contains(c.DockerRuntimes, vmpod.Runtime):
+		difference = "is not set up for VM pods"
 	case slices.ContainsFunc(p.pools(old), func(pool string) bool { return !slices.Contains(p.pools(c), pool) }):
 		difference = "belongs to other virtual nodes"
 	default:

@@ -38,6 +38,7 @@ const (
 
 	// Since the fourth release
 	KeptAddress = 7 // gives a guest the address that its VM keeps
+	PodKernels  = 7 // has the keeper
 )
 
 // Parse reads the value in a client's metadata.

@@ -62,6 +62,11 @@ type Request struct {
 	// Serial is the serial number of the disk for OpGrow, and Bytes the size that the guest must see first.
 	Serial string `json:"serial,omitempty"`
 	Bytes  int64  `json:"bytes,omitempty"`
+	// These are for the VM of an ordinary pod. ID is that of a container or a command.
+	ID      string   `json:"id,omitempty"`
+	Machine *Machine `json:"machine,omitempty"`
+	Process *Process `json:"process,omitempty"`
+	Port    int      `json:"port,omitempty"`
 }
 
 // A Result ends a stream. It is sent as JSON.

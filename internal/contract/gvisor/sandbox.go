@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // dir has a file for each running sandbox. Its name is the ID of the pod's allocation, because a pod has at most one.
@@ -22,6 +23,9 @@ const dir = "/run/nomad-kubelet/sandboxes"
 // CommandSuffix follows Docker's ID of a command in the name of a file in the bundle. The file has the ID that the
 // command's process has inside the sandbox.
 const CommandSuffix = ".sandbox-pid"
+
+// Timeout limits the calls of runsc for one signal or connection. A sandbox could refuse to answer.
+const Timeout = 30 * time.Second
 
 // Sandbox is a running container in gVisor. The runtime stores it, so that the agent can call runsc for it.
 type Sandbox struct {

@@ -13,6 +13,7 @@ const (
 	Agent   Problem = ProblemPrefix + "agent"
 	Runtime Problem = ProblemPrefix + "runtime"
 	Sandbox Problem = ProblemPrefix + "sandbox"
+	VMPod   Problem = ProblemPrefix + "vm_pod"
 	Network Problem = ProblemPrefix + "network"
 )
 
@@ -49,9 +50,10 @@ type Report struct {
 
 // Runtimes reports whether Nomad allows our runtimes. The zero value means yes, or that the agent cannot tell.
 type Runtimes struct {
-	// Runtime and Sandbox are the causes of these problems, or empty.
+	// Runtime, Sandbox and VMPod are the causes of these problems, or empty.
 	Runtime string `json:"runtime,omitempty"`
 	Sandbox string `json:"sandbox,omitempty"`
+	VMPod   string `json:"vmPod,omitempty"`
 	// Changed is the file with the setting, if it is newer than Nomad's process. Nomad may have read something else.
 	Changed string `json:"changed,omitempty"`
 }

@@ -7,6 +7,7 @@ package launch
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -56,6 +57,12 @@ func Start() error {
 		return fmt.Errorf("the program has not opened its port within %s", readyTimeout)
 	}
 	return nil
+}
+
+// AwaitPort opens the program's port in a guest that has just loaded its driver.
+func AwaitPort() (port io.ReadWriter, err error) {
+	err = await(portTimeout, func() (err error) { port, err = openPort(); return err })
+	return port, err
 }
 
 // startUnit runs a command as a unit of systemd, if the guest has that. It would otherwise end with cloud-init's unit.

@@ -48,6 +48,11 @@ func (t *stream) exec(r guestapi.Request) (uint8, error) {
 		closeAll(files.in, files.out, files.errOut)
 		return 0, fmt.Errorf("exec: %q: %w", r.Argv[0], errors.Unwrap(err))
 	}
+	return t.attend(process, files, r)
+}
+
+// attend copies the streams of a child, and returns its exit code after its output.
+func (t *stream) attend(process *os.Process, files files, r guestapi.Request) (uint8, error) {
 	if r.Input {
 		go func() {
 			if t.copyInput(quickfile.File{File: files.in}) == nil && !r.Terminal { // a terminal has no end of input

@@ -18,10 +18,12 @@ type server struct {
 	dir string
 	// flush returns when the output of that command has left the guest.
 	flush func()
+	// handler replaces all requests of this package, unless it is nil.
+	handler Handler
 
 	// mu is held during a write to the port, which waits while no agent is connected.
 	mu   sync.Mutex
-	port io.Writer
+	port io.ReadWriter
 	buf  []byte
 
 	freezing sync.Mutex
@@ -31,7 +33,11 @@ type server struct {
 func Serve(port io.ReadWriter, dir string, flush func()) error {
 	s := &server{dir: dir, flush: flush, port: port}
 	s.thawLeftovers()
-	in := guestapi.NewReader(port)
+	return s.serve()
+}
+
+func (s *server) serve() error {
+	in := guestapi.NewReader(s.port)
 	// The reader never writes, so that it always notices the end of a session. over keeps the greetings in order.
 	over := make(chan struct{})
 	go func(over chan struct{}) { s.write(guestapi.Filler()); close(over) }(over)
@@ -155,6 +161,8 @@ func (t *stream) serve(request []byte) {
 	err := json.Unmarshal(request, &r)
 	switch {
 	case err != nil:
+	case t.session.handler != nil:
+		result.Code, err = t.session.handler(Call{t}, r)
 	case r.Op == guestapi.OpExec:
 		result.Code, err = t.exec(r)
 	case r.Op == guestapi.OpSignal:

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -42,6 +43,9 @@ func Check(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	r.Add(hostcheck.GuestProgram(filepath.Dir(self))...)
+	if kernel, _ := vmpod.CutFlag(engine.Info.Runtimes[vmpod.Runtime].Args); kernel != "" {
+		r.Add(hostcheck.VMPods(kernel, filepath.Dir(self))...)
+	}
 	r.Add(hostcheck.Tap()...)
 	return r.WriteJSON(out)
 }

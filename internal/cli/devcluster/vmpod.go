@@ -1,0 +1,71 @@
+package devcluster
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
+)
+
+// vmPodKernel returns the kernel of the demo VM, as a value of [vmpod.Flag]. With emulation, it boots in half the time
+// of a distribution's usual one, and a machine need not have any. programs is the directory of our programs.
+func (c *Cluster) vmPodKernel(ctx context.Context, programs string) (string, error) {
+	root, err := filepath.Abs(VMCache(c.opts.VMCacheDir) + "-kernel")
+	if err := errors.Join(err, os.MkdirAll(c.opts.VMCacheDir, 0o755)); err != nil {
+		return "", err
+	}
+	lock, err := filelock.Exclusive(ctx, filepath.Join(c.opts.VMCacheDir, "kernel.lock"))
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if !exists(root) {
+		if err := unpackKernel(ctx, root); err != nil {
+			return "", err
+		}
+	}
+	kernel, err := vmPackages(root).only("boot/vmlinuz-*")
+	if err == nil {
+		_, err = vmparts.Find(kernel, programs)
+	}
+	return kernel, err
+}
+
+// unpackKernel creates a directory with boot and lib/modules.
+func unpackKernel(ctx context.Context, root string) error {
+	work := root + "-build"
+	defer os.RemoveAll(work)
+	if err := errors.Join(os.RemoveAll(work), os.MkdirAll(work+"/made/lib", 0o755)); err != nil {
+		return err
+	}
+	packages, err := unpackVMPackages(ctx, work)
+	if err != nil {
+		return err
+	}
+	kernel, err := packages.only("boot/vmlinuz-*")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(
+		os.Rename(packages.path("boot"), work+"/made/boot"), os.Rename(packages.path("lib/modules"), work+"/made/lib/modules"),
+	); err != nil {
+		return err
+	}
+	if err := run(ctx, work, "depmod", "-b", "made", strings.TrimPrefix(filepath.Base(kernel), "vmlinuz-")); err != nil {
+		return err
+	}
+	return os.Rename(work+"/made", root)
+}
+
+// virtiofsdPackage returns the package of that program. Debian 12 has it in one of qemu.
+func virtiofsdPackage() string {
+	if exec.Command("apt-cache", "show", "virtiofsd").Run() == nil {
+		return "virtiofsd"
+	}
+	return "qemu-system-common"
+}

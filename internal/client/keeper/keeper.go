@@ -1,0 +1,169 @@
+// Package keeper owns the kernel of one pod: gVisor, or a VM. See docs/design/pod-kernels.md.
+//
+// The keeper is the first process of its own PID namespace, and has its own mounts. So it cleans up nothing at its end:
+// it exits, and the client's kernel takes all that it has started.
+package keeper
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
+)
+
+// A kernel runs the containers of a pod. It is hostile, so any method can hang. The runtime then kills the keeper.
+type kernel interface {
+	boot() error
+	// create takes a container whose tree is at its directory.
+	create(c *container) error
+	// start returns when the process has started. It takes the files.
+	start(p *process, stdio [3]*os.File) (running, error)
+	// remove ends what is left of a container.
+	remove(c *container) (oomKilled bool, err error)
+	// linger is [podkernel.AwaitSent].
+	linger() error
+	usage(id string) (podkernel.Usage, error)
+	// dial returns a connection to a port on localhost.
+	dial(port int) (conn *os.File, halfCloses bool, err error)
+}
+
+// running is a process in a kernel.
+type running interface {
+	signal(unix.Signal)
+	// wait returns the exit code.
+	wait() int
+}
+
+// bootPatience is how long a new container waits for the kernel. Docker holds up other work meanwhile.
+const bootPatience = 5 * time.Second
+
+// podNetwork is the path of the pod's network namespace.
+var podNetwork = fmt.Sprint("/proc/self/fd/", keeperapi.NetworkFD)
+
+type keeper struct {
+	kernel kernel
+	// booted is closed after bootErr is set.
+	booted  chan struct{}
+	bootErr error
+
+	mu         sync.Mutex
+	processes  map[string]*process
+	containers map[string]*container
+}
+
+// lose ends the keeper, because a part of its kernel has ended or failed. See [keeperapi.Keeper.Cause].
+func lose(cause any) {
+	fmt.Fprintf(os.Stderr, "%.1500v\n", cause)
+	os.Exit(1)
+}
+
+// Run is the main function of the keeper. It returns only if it cannot begin.
+func Run() error {
+	if os.Getpid() != 1 {
+		return errors.New("only the runtime can start a keeper")
+	}
+	// The memory is the pod's.
+	runtime.GOMAXPROCS(min(runtime.NumCPU(), 2))
+	debug.SetGCPercent(50)
+	listener := fdsock.Adopt(keeperapi.ListenerFD)
+	unix.CloseOnExec(keeperapi.PauseFD)
+	unix.CloseOnExec(keeperapi.NetworkFD)
+	var b keeperapi.Boot
+	if err := json.NewDecoder(os.Stdin).Decode(&b); err != nil {
+		return err
+	}
+	go func() {
+		for pause := []unix.PollFd{{Fd: keeperapi.PauseFD, Events: unix.POLLIN}}; pause[0].Revents == 0; {
+			_, _ = unix.Poll(pause, -1) // a signal can interrupt it
+		}
+		lose("the pause container has ended")
+	}()
+	k := &keeper{
+		kernel: &vm{Boot: b}, booted: make(chan struct{}), processes: map[string]*process{}, containers: map[string]*container{},
+	}
+	if b.Runsc != "" {
+		k.kernel = &sandbox{Boot: b}
+	}
+	go func() {
+		k.bootErr = k.kernel.boot()
+		close(k.booted)
+	}()
+	for {
+		if conn, err := listener.Accept(); err == nil {
+			go k.serve(keeperapi.Conn{Socket: conn})
+		} else {
+			time.Sleep(100 * time.Millisecond) // descriptors can run out
+		}
+	}
+}
+
+// reply sends the answer to a request, with the start of an error.
+func reply(conn keeperapi.Conn, r keeperapi.Reply, err error, files ...*os.File) {
+	if r.Version = keeperapi.Version; err != nil {
+		r.Error = fmt.Sprintf("%.1500s", err)
+	}
+	_ = conn.Put(r, files...) // fails if the caller has gone
+}
+
+func (k *keeper) serve(conn keeperapi.Conn) {
+	defer conn.Close()
+	var r keeperapi.Request
+	files, err := conn.Get(&r)
+	defer closeAll(files...)
+	if err != nil {
+		return
+	}
+	select {
+	case <-k.booted:
+	case <-time.After(bootPatience):
+		reply(conn, keeperapi.Reply{Booting: true}, nil)
+		return
+	}
+	var answer keeperapi.Reply
+	switch {
+	case k.bootErr != nil:
+		err = fmt.Errorf("start the pod's kernel: %w", k.bootErr)
+		if r.Op == keeperapi.OpCreate {
+			defer lose(err) // the pod has got the reason, and the next attempt needs a new keeper
+		}
+	case r.Op == keeperapi.OpCreate && len(files) == 1:
+		k.runContainer(conn, r.ID, files[0])
+		return
+	case r.Op == keeperapi.OpExec && len(files) == 1:
+		k.runCommand(conn, r, files[0])
+		return
+	case r.Op == keeperapi.OpStarted:
+		err = k.awaitStart(r.ID)
+	case r.Op == keeperapi.OpRemove:
+		answer, err = k.awaitRemoval(r.ID)
+	case r.Op == keeperapi.OpUsage:
+		answer.Usage, err = k.kernel.usage(r.ID)
+	case r.Op == keeperapi.OpDial:
+		var socket *os.File
+		var halfCloses bool
+		if socket, halfCloses, err = k.kernel.dial(r.Port); err == nil {
+			defer socket.Close()
+			reply(conn, keeperapi.Reply{NoHalfClose: !halfCloses}, nil, socket)
+			return
+		}
+	default:
+		err = fmt.Errorf("the pod's keeper is too old for the request %q: create the pod again", r.Op)
+	}
+	reply(conn, answer, err)
+}
+
+func closeAll(files ...*os.File) {
+	for _, f := range files {
+		_ = f.Close() // fails for a nil or closed file
+	}
+}

@@ -1,0 +1,59 @@
+// Package standin has the two roles of the runtime's program in a pod with its own kernel.
+package standin
+
+import (
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
+)
+
+// The arguments that select [Run] and [Hold].
+const Command, HoldCommand = "stand-in", "hold"
+
+// connFD is the stand-in's connection to the keeper.
+const connFD = 3
+
+// killed is the exit code of a process whose kernel has ended.
+const killed = 128 + int(syscall.SIGKILL)
+
+// Run takes the place of a process of the pod on the client, so that Docker can treat that like any other. It passes
+// its streams and its signals to the keeper, and returns the exit code.
+func Run() int {
+	keeper, signals := keeperapi.Conn{Socket: fdsock.Adopt(connFD)}, make(chan os.Signal, 16)
+	signal.Notify(signals)
+	if keeper.Put(keeperapi.Request{Op: keeperapi.OpRun}, os.Stdin, os.Stdout, os.Stderr) != nil {
+		return killed
+	}
+	go func() {
+		for s := range signals {
+			if s != syscall.SIGURG { // Go uses it
+				_ = keeper.Put(keeperapi.Request{Op: keeperapi.OpSignal, Signal: int(s.(syscall.Signal))}) // Get fails, too
+			}
+		}
+	}()
+	var end keeperapi.Reply
+	if _, err := keeper.Get(&end); err != nil {
+		return killed
+	}
+	return end.Code
+}
+
+// Hold is the first process in gVisor, which lives as long as this one. For each byte of input, it waits until the
+// pod's data is sent, and then writes a byte.
+func Hold() int {
+	signal.Ignore() // this also reaps the orphans of containers that share their processes
+	for b := make([]byte, 1); ; {
+		if _, err := io.ReadFull(os.Stdin, b); err != nil {
+			return 1
+		}
+		podkernel.AwaitSent()
+		if _, err := os.Stdout.Write(b); err != nil {
+			return 1
+		}
+	}
+}

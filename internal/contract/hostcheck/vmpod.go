@@ -1,0 +1,28 @@
+package hostcheck
+
+import (
+	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
+)
+
+// VMPods reports what the VMs of ordinary pods lack on this machine. It has the arguments of [vmparts.Find]. A machine
+// without qemu is not meant for VMs, and gets no warning.
+func VMPods(kernel, programs string) []report.Check {
+	check := report.Check{Where: "this machine", What: "VM pods", Result: report.Warn}
+	switch parts, err := vmparts.Find(kernel, programs); {
+	case parts.Qemu == "" && kernel == vmpod.OwnKernel:
+		return nil
+	case err != nil:
+		check.Found, check.Remedy = strings.ReplaceAll(err.Error(), "\n", "; "), vmpod.Install
+		check.Breaks = "pods with the RuntimeClass " + vmpod.Class + " cannot run on this client"
+	case parts.OldVirtiofsd():
+		check.Found, check.Remedy = parts.Virtiofsd+" is the old program in C", "for hostile code, install virtiofsd 1.x"
+		check.Breaks = "qemu no longer fixes the program that serves the files of these pods"
+	default:
+		return nil
+	}
+	return []report.Check{check}
+}
