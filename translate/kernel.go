@@ -136,7 +136,7 @@ func (b *builder) kernelSecurity(c *container) {
 		return true
 	}
 	c.rights.Privileged = isTrue(own.Privileged) && allowed(host.Privileged, field+"privileged", "a privileged container")
-	seccomp, apparmor := firstSet(own.SeccompProfile, pod.SeccompProfile), firstSet(own.AppArmorProfile, pod.AppArmorProfile)
+	seccomp, apparmor := firstNonZero(own.SeccompProfile, pod.SeccompProfile), firstNonZero(own.AppArmorProfile, pod.AppArmorProfile)
 	if seccomp.Type == corev1.SeccompProfileTypeUnconfined {
 		allowed(host.Unconfined, field+"seccompProfile", "Unconfined")
 	}

@@ -69,8 +69,8 @@ func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
 	own, field := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}), c.path+".securityContext."
 	b.notInSandbox(isTrue(own.Privileged) && b.sandboxed(), field+"privileged")
 	// The pod's kernel does not apply profiles and labels of the client.
-	seccomp := firstSet(own.SeccompProfile, pod.SeccompProfile)
-	apparmor := firstSet(own.AppArmorProfile, pod.AppArmorProfile)
+	seccomp := firstNonZero(own.SeccompProfile, pod.SeccompProfile)
+	apparmor := firstNonZero(own.AppArmorProfile, pod.AppArmorProfile)
 	b.notInSandbox(seccomp.Type == corev1.SeccompProfileTypeLocalhost, field+"seccompProfile")
 	b.notInSandbox(apparmor.Type == corev1.AppArmorProfileTypeLocalhost, field+"appArmorProfile")
 	b.notInSandbox(b.asksForSELinux(c), field+"seLinuxOptions")
@@ -107,6 +107,14 @@ func (b *builder) kernelKind() string {
 // firstSet returns the first value that is not nil, or the zero value.
 func firstSet[T any](values ...*T) T {
 	return ptr.Deref(cmp.Or(values...), *new(T))
+}
+
+// firstNonZero returns the container's value, or else the pod's. An empty value does not hide the pod's.
+func firstNonZero[T comparable](own, pod *T) T {
+	if nonZero(own) {
+		return *own
+	}
+	return firstSet(pod)
 }
 
 // notInSandbox rejects a field if it is set. It replaces other rejections of the field, because no setting of the

@@ -1,20 +1,11 @@
 package translate
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
-
-func TestSandboxHasNoEphemeralContainers(t *testing.T) {
-	pod, in := readCase(t, "testdata/sandbox")
-	_, err := EphemeralJob(pod, "debugger", runningAs("c"), in)
-	if !errors.As(err, new(*RejectedError)) || !strings.Contains(err.Error(), "use kubectl exec") {
-		t.Errorf("got error %v, want a rejection", err)
-	}
-}
 
 // A running sandbox gets no debug container with runc after its class has lost the setting.
 func TestRunningSandboxHasNoEphemeralContainers(t *testing.T) {

@@ -52,7 +52,7 @@ func TestDefaults(t *testing.T) {
 	if !equality.Semantic.DeepEqual(*n.Taints, taints) {
 		t.Errorf("taints %v", *n.Taints)
 	}
-	if len(n.Runtimes) != 3 || n.Runtimes[""].Driver != "docker" || n.Runtimes["nomad-vm"].Driver != "qemu" {
+	if len(n.Runtimes) != 4 || n.Runtimes[""].Driver != "docker" || n.Runtimes["nomad-vm"].Driver != "qemu" {
 		t.Errorf("runtimes %v", n.Runtimes)
 	}
 	// Pods have no access to the client unless the configuration allows it.
@@ -99,7 +99,7 @@ virtualNodes:
 	if len(*a.Taints) != 0 || len(*b.Taints) != 1 || a.Network != translate.NetworkHost {
 		t.Errorf("%+v %+v", a.Taints, b.Taints)
 	}
-	if len(a.Runtimes) != 4 || a.Runtimes["nomad-vm"].Config["accelerator"] != "kvm" ||
+	if len(a.Runtimes) != 5 || a.Runtimes["nomad-vm"].Config["accelerator"] != "kvm" ||
 		a.Runtimes[""].Driver != "docker" {
 		t.Errorf("runtimes %v", a.Runtimes)
 	}

@@ -31,6 +31,7 @@ func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient
 	agent, err := d.readClientAgent(ctx, c.node)
 	hostNamespaces(r, where, c, agent)
 	sandboxRuntime(r, where, c, agent)
+	vmPodRuntime(r, where, c, agent)
 	if err != nil {
 		r.Add(report.Check{Where: where, What: "agent settings", Result: report.Unknown, Found: err.Error(),
 			Breaks: "an outage of Nomad's servers may kill pods, and logs may be deleted early",

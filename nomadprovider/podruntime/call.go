@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/ocilog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
@@ -173,7 +174,7 @@ func (c *container) run(netns string) (string, error) {
 	err = cmd.Run()
 	_ = write.Close()
 	if err != nil {
-		return "", fmt.Errorf("%s", lastError(log))
+		return "", fmt.Errorf("%s", ocilog.LastError(log))
 	}
 	if c.created != nil {
 		c.created()

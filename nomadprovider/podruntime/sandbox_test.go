@@ -1,7 +1,6 @@
 package podruntime
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -39,11 +38,12 @@ func TestSandboxTmp(t *testing.T) {
 		"true": 1, "mkdir tmp": 1, "mkdir -p tmp/a": 0, "mkfifo tmp": 0, "mkdir a; ln -s a tmp": 0,
 		"ln -s " + t.TempDir() + " tmp": 0,
 	} {
-		build, spec := exec.Command("sh", "-c", script), object{}
+		build := exec.Command("sh", "-c", script)
 		build.Dir = t.TempDir()
-		var mounts []mount
-		err := errors.Join(build.Run(), spec.set("root", map[string]string{"path": build.Dir}),
-			(&call{}).keepTmpOnDisk(spec), spec.get("mounts", &mounts))
+		if err := build.Run(); err != nil {
+			t.Fatal(err)
+		}
+		mounts, err := withTmpOnDisk(rootFS{Path: build.Dir}, nil)
 		if err != nil || len(mounts) != want {
 			t.Errorf("%s: got the mounts %v and error %v, want %d", script, mounts, err, want)
 		}

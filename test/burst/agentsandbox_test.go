@@ -70,10 +70,10 @@ func TestPlatformAgentSandbox(t *testing.T) {
 	agents.awaitEvent("open-", "AnnotationIgnored", "sandbox-network")
 
 	// The user of a Sandbox sees why it gets no pod.
-	agents.apply("agents.x-k8s.io/v1beta1", "Sandbox", "pair",
-		`spec: {podTemplate: {spec: {containers: [{name: a, image: a}, {name: b, image: b}]}}}`)
-	agents.await("the status of a Sandbox with two containers has the refusal", func() bool {
-		status := agents.kubectl("get", "sandbox", "pair", "-o=jsonpath={.status.conditions[*].message}")
-		return strings.Contains(status, "a sandboxed pod can have only one")
+	agents.apply("agents.x-k8s.io/v1beta1", "Sandbox", "curious",
+		`spec: {podTemplate: {spec: {hostPID: true, containers: [{name: a, image: a}]}}}`)
+	agents.await("the status of a Sandbox with hostPID has the refusal", func() bool {
+		status := agents.kubectl("get", "sandbox", "curious", "-o=jsonpath={.status.conditions[*].message}")
+		return strings.Contains(status, "is not allowed in a sandbox")
 	})
 }

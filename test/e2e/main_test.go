@@ -76,6 +76,7 @@ func run(m *testing.M) (code int) {
 	dir := slot.Dir()
 	opts := devcluster.Options{Dir: dir, BinDir: binDir(), MockRuntime: true, VMImage: true}
 	opts.Sandbox = fileExists(filepath.Join(binDir(), "runsc")) // only TestSandbox needs it
+	opts.VMPods, opts.KernelRights = *vmPods, true
 	static := filepath.Join(dir, staticVolume)
 	if err := os.Mkdir(static, 0o755); err != nil {
 		return fail(err)

@@ -12,6 +12,8 @@ import (
 
 // A reader creates no working directory, and waits for its subPath. It then has ::1 as its only IPv6 address, and a
 // mount in its token's volume. Only runc opens the harmless device 1:5 in the claim.
+//
+//test:lane default test-vm-pods
 func TestReaderOfClaim(t *testing.T) {
 	withEachRuntime(t, func(t *testing.T, ns string, runtime option) {
 		claim := newClaim("data", "1Mi")

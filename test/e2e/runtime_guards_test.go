@@ -1,4 +1,4 @@
-//test:lane test-docker
+//test:lane test-docker test-vm-pods
 package e2e
 
 import (
@@ -20,10 +20,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 )
 
-// withEachRuntime runs a test for a container and for a sandbox.
+// withEachRuntime runs a test for a container, and for a pod with all rights in its own kernel.
 func withEachRuntime(t *testing.T, test func(t *testing.T, ns string, runtime option)) {
 	t.Parallel()
-	for name, runtime := range map[string]option{"runc": func(*corev1.Pod) {}, "runsc": sandboxed} {
+	for name, runtime := range map[string]option{"runc": func(*corev1.Pod) {}, "own kernel": allRights} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, namespace(t, kube), runtime)
@@ -73,10 +73,6 @@ func TestSleeperIsConfined(t *testing.T) {
 		p := pod("p", "", runtime, envFromSecret("late"))
 		c := &p.Spec.Containers[0]
 		c.Image, c.Command, c.TTY = image, []string{"/sh", "-c", "true"}, true
-		limits := "134217728 1024"
-		if p.Spec.RuntimeClassName == nil {
-			limits = "33554432 64"
-		}
 		c.Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("24Mi")}
 		c.Resources.Requests = nil
 		p = await(t, kube, create(t, kube, ns, p), sandboxStart, "waiting", waits("ConfigError", "late"))
@@ -86,13 +82,10 @@ func TestSleeperIsConfined(t *testing.T) {
 			`docker exec $1 /sh -c true 2>&1 | grep -o 'has not started'`: "has not started",
 			`group() { echo /sys/fs/cgroup/$1$(grep ":$1:" cgroup | cut -d: -f3); }
 			cat $(group memory)/memory.limit_in_bytes $(group pids)/pids.max 2>/dev/null ||
-			cat $(group)/memory.max $(group)/pids.max`: limits,
+			cat $(group)/memory.max $(group)/pids.max`: "33554432 64",
 			`ip=$(nsenter --net=ns/net ip -o -4 address show scope global); echo $ip`: "",
-		}
-		if p.Spec.RuntimeClassName == nil {
-			checks[`cat comm; LC_ALL=C ls -A root/`] = "sleeper .k8s dev proc"
-			checks[`grep -E '^(Uid|Gid|CapPrm|CapBnd|NoNewPrivs)' status | cut -f2`] =
-				"65534 65534 0000000000000000 0000000000000000 1"
+			`cat comm; LC_ALL=C ls -A root/`:                                          "sleeper .k8s dev proc",
+			`grep -E '^(Uid|Gid|CapPrm|CapBnd|NoNewPrivs)' status | cut -f2`:          "65534 65534 0000000000000000 0000000000000000 1",
 		}
 		for script, want := range checks {
 			eventually(t, sandboxStart/4, script, func() error {

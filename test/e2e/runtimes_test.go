@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -60,7 +61,7 @@ func checkedMounts(p *corev1.Pod) {
 // An ending is a way in which a process ends.
 type ending struct {
 	name, script string
-	// only is the runtime that the case is for, or empty for all.
+	// only has the runtimes that the case is for, or is empty for all.
 	only   string
 	checks bool
 	change option
@@ -95,10 +96,10 @@ var endings = []ending{
 	{name: "dies-by-signal", script: "ulimit -c 0; ulimit -s 256; f() { f; }; f", want: "^Failed 0 Error 139 $"},
 	{name: "missing-program", want: `(?s)^Failed 0 StartError 128 .*"missing`,
 		change: func(p *corev1.Pod) { p.Spec.Containers[0].Command = []string{"missing"} }},
-	{name: "fills-memory", only: "sandbox", want: "^Failed 0 OOMKilled 137 $",
+	{name: "fills-memory", only: "sandbox vm-pod", want: "^Failed 0 OOMKilled 137 $",
 		script: "exec dd if=/dev/zero of=/dev/null bs=200M count=1",
 		change: resources(nil, corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("32Mi")})},
-	{name: "fills-tmp", only: "sandbox", want: "^FailedEvicted 0 Error 137 ",
+	{name: "fills-tmp", only: "sandbox vm-pod", want: "^FailedEvicted 0 Error 137 ",
 		script: "dd if=/dev/zero of=/tmp/big bs=1M count=150 || exit; trap '' TERM" + works,
 		change: resources(nil, corev1.ResourceList{
 			corev1.ResourceMemory: resource.MustParse("64Mi"), corev1.ResourceEphemeralStorage: resource.MustParse("140Mi"),
@@ -110,21 +111,23 @@ var endings = []ending{
 		act:    func(t *testing.T, p *corev1.Pod) { must(t, syscall.Kill(pidOf(t, qemuOf(t, p)), syscall.SIGTERM)) }},
 }
 
-// A process sees the same mounts, signals and temporary files in a container, a sandbox and a VM, and its end has the
-// same status.
+// A process sees the same mounts, signals and temporary files in a container, a sandbox, a VM pod and a VM, and its end
+// has the same status.
 //
-//test:lane e2e-heavy
+//test:lane e2e-heavy test-vm-pods
 func TestRuntimesAgree(t *testing.T) {
 	t.Parallel()
-	for runtime, base := range map[string]*corev1.Pod{
-		"container": pod("", ""), "sandbox": pod("", "", sandboxed), "vm": vmPod(""),
-	} {
+	runtimes := map[string]*corev1.Pod{"container": pod("", ""), "sandbox": pod("", "", sandboxed), "vm": vmPod("")}
+	if *vmPods {
+		runtimes = map[string]*corev1.Pod{"vm-pod": pod("", "", ownKernel)}
+	}
+	for runtime, base := range runtimes {
 		t.Run(runtime, func(t *testing.T) {
 			t.Parallel()
 			ns := namespace(t, kube)
 			createGuestObjects(t, ns)
 			for _, e := range endings {
-				if cmp.Or(e.only, runtime) == runtime {
+				if slices.Contains(strings.Fields(cmp.Or(e.only, runtime)), runtime) {
 					t.Run(e.name, func(t *testing.T) { e.run(t, runtime, e.create(t, ns, base.DeepCopy())) })
 				}
 			}

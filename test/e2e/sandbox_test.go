@@ -1,4 +1,4 @@
-//test:lane test-docker
+//test:lane test-docker test-vm-pods
 package e2e
 
 import (
@@ -23,7 +23,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/yaml"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -83,7 +82,7 @@ func testSandboxServer(t *testing.T, ns string) {
 	createClaim(t, ns, newClaim("data", "1Mi"))
 	const server = `echo started >>/data/starts; echo listening; touch /tmp/alive
 		httpd -p 8080 -h /www; httpd -p 127.0.0.1:8081 -h /www; ` + idle
-	p := create(t, kube, ns, pod("web", server, sandboxed, restart(corev1.RestartPolicyAlways), mountClaim("data"),
+	p := create(t, kube, ns, pod("web", server, ownKernel, restart(corev1.RestartPolicyAlways), mountClaim("data"),
 		func(p *corev1.Pod) {
 			memory := emptyDir("memory")
 			memory.EmptyDir.Medium = corev1.StorageMediumMemory
@@ -91,7 +90,7 @@ func testSandboxServer(t *testing.T, ns string) {
 			p.Spec.AutomountServiceAccountToken, p.Spec.TerminationGracePeriodSeconds = new(true), new(int64(60))
 			shared := []corev1.VolumeMount{{Name: "www", MountPath: "/www"}, {Name: "memory", MountPath: "/memory"}}
 			// The main container waits for so long that a sleeper takes its place.
-			first := container("init", inGVisor+" && echo page >/www/index.html && echo shared >/memory/file && sleep 7")
+			first := container("init", inOwnKernel()+" && echo page >/www/index.html && echo shared >/memory/file && sleep 7")
 			first.VolumeMounts = shared
 			p.Spec.InitContainers = []corev1.Container{first}
 			c := &p.Spec.Containers[0]
@@ -109,7 +108,7 @@ func testSandboxServer(t *testing.T, ns string) {
 			c.StartupProbe.FailureThreshold, c.LivenessProbe.TimeoutSeconds, c.LivenessProbe.PeriodSeconds = 120, 60, 3
 		}))
 	p = await(t, kube, p, sandboxStart, "ready", ready)
-	got := shellIn(t, p, inGVisor+` && echo $IP $(hostname) $(cat /memory/file /one) &&
+	got := shellIn(t, p, inOwnKernel()+` && echo $IP $(hostname) $(cat /memory/file /one) &&
 		test -s /var/run/secrets/kubernetes.io/serviceaccount/token && ! ls /secrets && ! touch /settings/x &&
 		! env | grep NOMAD_ && ip -o -4 address | grep -c " $IP/"`)
 	if want := p.Status.PodIP + " web shared old\n1\n"; got != want {
@@ -156,14 +155,12 @@ func testSandboxServer(t *testing.T, ns string) {
 
 	remove(t, kube, p, nil)
 	awaitGone(t, kube, p, strictly(50*time.Second))
-	if s, err := gvisor.Of(translate.AllocID(&p.Status)); s != nil || err != nil {
-		t.Errorf("the client still has the sandbox %+v (error: %v)", s, err)
-	}
+	awaitNoKernel(t, p)
 }
 
-// kubectl exec works, and its commands end with their sessions. kubectl debug is refused.
+// kubectl exec works, and its commands end with their sessions.
 func testSandboxCommands(t *testing.T, ns string) {
-	p := await(t, kube, create(t, kube, ns, pod("p", idle, sandboxed)), sandboxStart, "ready", ready)
+	p := await(t, kube, create(t, kube, ns, pod("p", idle, ownKernel)), sandboxStart, "ready", ready)
 	out, errOut, code := execIn(t, p, "c", strings.NewReader("in"), "sh", "-c", "cat; echo err >&2; exit 3")
 	if out != "in" || errOut != "err\n" || code != 3 {
 		t.Errorf("got output %q, errors %q and exit code %d", out, errOut, code)
@@ -184,12 +181,6 @@ func testSandboxCommands(t *testing.T, ns string) {
 			return fmt.Errorf("got the processes\n%s", list)
 		}
 		return nil
-	})
-
-	debug(t, kube, p, "debug", "", "true", nil)
-	await(t, kube, p, time.Minute, "refusing the ephemeral container", func(p *corev1.Pod) bool {
-		end := ephemeralState(p, "debug").Terminated
-		return end != nil && end.Reason == "UnsupportedByNomad" && strings.Contains(end.Message, "use kubectl exec")
 	})
 }
 

@@ -53,7 +53,7 @@ func TestKubectlDebugForms(t *testing.T) {
 		"copy":              {"", copyAdding, "ptrace 0\nend\ntarget\n"},
 		"always, ephemeral": {"always", ephemeral, "ptrace 0\nend\ntarget\n"},
 		"always, copy":      {"always", copyOwn, "ptrace 0\nend\n"},
-		"sandbox, copy":     {"sandbox", copyOwn, "ptrace 0\ngVisor\nend\n"},
+		"sandbox, copy":     {"sandbox", copyOwn, "ptrace 1\ngVisor\nend\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -77,7 +77,9 @@ func TestKubectlDebugForms(t *testing.T) {
 				}
 				return err
 			})
-			awaitEventWith(t, kube, p, "Approximated", "without SYS_PTRACE")
+			if tc.run != "sandbox" { // its class allows the right
+				awaitEventWith(t, kube, p, "Approximated", "without SYS_PTRACE")
+			}
 		})
 	}
 }

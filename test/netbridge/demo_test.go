@@ -74,6 +74,7 @@ func TestDemo(t *testing.T) {
 	imports.Go(func() { t.Run("Nomad's services", func(t *testing.T) { newImports(t, c, kube, config.Nomad{}).run() }) })
 	t.Run("outside traffic", func(t *testing.T) { testOutsideTraffic(t, c, here, inCluster, onNomad) })
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
+	t.Run("VM pod", func(t *testing.T) { testVMPod(t, c) })
 	t.Run("sandbox", func(t *testing.T) { testSandbox(t, c) })
 	t.Run("sandbox and its client", func(t *testing.T) { testEgressOfSandbox(t, c) })
 	imports.Wait()
@@ -128,7 +129,7 @@ func TestDemo(t *testing.T) {
 func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
 	return startCluster(t, harness.Reserve(t), devcluster.Options{
-		PodNetwork: true, Sandbox: true, Configure: exemptSecondNode,
+		PodNetwork: true, Sandbox: true, VMPods: true, Configure: exemptSecondNode,
 	})
 }
 

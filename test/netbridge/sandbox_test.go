@@ -10,18 +10,29 @@ import (
 
 // testSandbox puts a pod in gVisor beside examples/pod-network, and the pods "home" and "friend" of [testPolicies].
 func testSandbox(t *testing.T, c *devcluster.Cluster) {
+	testOwnKernel(t, c, "nomad-sandbox", "dmesg | grep -q gVisor")
+}
+
+// testVMPod is the same for a pod in its own VM. It must come first, and deletes its objects.
+func testVMPod(t *testing.T, c *devcluster.Cluster) {
+	testOwnKernel(t, c, "nomad-vm-pod", "grep -q ttyS0.*pod /proc/cmdline")
+	kubectl(t, c, "delete", "pod,service,networkpolicy", "boxed")
+}
+
+// testOwnKernel takes a command that fails outside of the kernel of the class.
+func testOwnKernel(t *testing.T, c *devcluster.Cluster, class, proof string) {
 	s := policyScene{t, c, map[string]string{}}
 	s.apply(`
 apiVersion: v1
 kind: Pod
 metadata: {name: boxed, labels: {name: boxed}}
 spec:
-  runtimeClassName: nomad-sandbox
+  runtimeClassName: ` + class + `
   terminationGracePeriodSeconds: 1
   containers:
     - name: c
       image: busybox:1.36
-      command: [sh, -c, 'dmesg | grep -q gVisor && exec sh /scripts/serve']
+      command: [sh, -c, '` + proof + ` && exec sh /scripts/serve']
       env:
         - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
         - {name: POD_NAMESPACE, value: default}
@@ -29,7 +40,7 @@ spec:
       volumeMounts: [{name: scripts, mountPath: /scripts}]
   volumes: [{name: scripts, configMap: {name: pod-network}}]`)
 	kubectl(t, c, "expose", "pod", "boxed", "--port=80", "--target-port=8080")
-	kubectl(t, c, "wait", "pod", "boxed", "--for=condition=Ready", "--timeout=90s")
+	kubectl(t, c, "wait", "pod", "boxed", "--for=condition=Ready", "--timeout=180s")
 	for _, name := range []string{"boxed", "home", "friend"} {
 		s.ip[name] = tryKubectl(c, "get", "pod", name, "-o=jsonpath={.status.podIP}")
 	}

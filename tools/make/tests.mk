@@ -187,6 +187,10 @@ test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with
 test-cloud-init: programs ## Run a stock Debian in pods: cloud-init, exec, cp and suspend (as root, not in CI)
 	$(call e2e,$@) -v
 
+.PHONY: test-vm-pods
+test-vm-pods: programs bin/runsc ## Test pods in their own VMs, and the faults of both kinds of kernels (as root, not in CI)
+	$(call e2e,$@) -vm-pods -parallel 2 -timeout 60m
+
 .PHONY: test-cni
 test-cni: packages bin/cni ## Run the CNI CHECK of newer Nomad versions with current plugins (as root, not in CI)
 	CNI_PLUGINS=$(CURDIR)/bin/cni $(TEST) -count=1 ./internal/client/reconnect -run TestCheck $(TEST_FLAGS)

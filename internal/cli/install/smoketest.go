@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -65,6 +66,7 @@ func (t Test) Run(ctx context.Context, k Kubectl) *report.Report {
 		if !runsVMs(n) {
 			test.VMImage = ""
 		}
+		test.vmPods = n.Labels[nodelabels.RuntimePrefix+vmpod.Class] == "true"
 		tests.Go(func() error { test.run(ctx); return nil })
 	}
 	_ = tests.Wait() // the errors are in the results
@@ -82,6 +84,7 @@ type nodeTest struct {
 	kubectl Kubectl
 	results *report.Report
 	node    string
+	vmPods  bool
 	// tolerations match the configured taints of the node.
 	tolerations []corev1.Toleration
 }
@@ -123,6 +126,9 @@ func (t *nodeTest) run(ctx context.Context) {
 	if t.hasPodNetwork(ctx) && t.start(ctx, "in-cluster", "", web) {
 		t.call(ctx, "on-nomad", "in-cluster")
 		t.call(ctx, "in-cluster", "on-nomad")
+	}
+	if web.RuntimeClassName = new(t.kubectl.site.Object(vmpod.Class)); t.vmPods && t.start(ctx, "vm-pod", t.node, web) {
+		t.step(ctx, "exec in the VM pod", "hello", "exec", "vm-pod", "--", "cat", "/tmp/index.html")
 	}
 	if t.VMImage != "" {
 		t.bootVM(ctx)

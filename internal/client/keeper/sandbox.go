@@ -19,11 +19,11 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/ocilog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
 )

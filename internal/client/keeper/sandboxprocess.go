@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/ocilog"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
 )
 
 // sandboxProcess is a call of runsc that lasts as long as a process in gVisor, and has its exit code.

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 )
 
 // control calls f with the descriptor of a file, unless that is closed.

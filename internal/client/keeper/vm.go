@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )

@@ -18,10 +18,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/initrd"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
@@ -130,9 +130,9 @@ func virtiofsdArgs(parts vmparts.Parts) []string {
 
 // qemuArgs has the confinement of docs/design/vm-security.md.
 func (v *vm) qemuArgs(parts vmparts.Parts, machine guestapi.Machine) []string {
-	accelerator := fmt.Sprint("tcg,tb-size=", vmpod.TranslatedMB)
-	if v.KVM {
-		accelerator = "kvm"
+	accelerator, faster := "kvm", ""
+	if !v.KVM { // qemu would translate a program again for each new address
+		accelerator, faster = fmt.Sprint("tcg,tb-size=", vmpod.TranslatedMB), " norandmaps no5lvl no_timer_check"
 	}
 	memory := fmt.Sprint(vmpod.GuestMB(v.Pod), "M")
 	args := []string{
@@ -140,8 +140,7 @@ func (v *vm) qemuArgs(parts vmparts.Parts, machine guestapi.Machine) []string {
 		"-smp", fmt.Sprint(min(max(v.CPUs, 1), int64(runtime.NumCPU()))), "-m", memory,
 		"-machine", "pc,memory-backend=ram", "-object", "memory-backend-memfd,id=ram,share=on,size=" + memory,
 		"-kernel", parts.Kernel, "-initrd", initrdFile, "-serial", "file:/proc/self/fd/1",
-		// The arguments between panic and -- shorten the boot.
-		"-append", "console=ttyS0 loglevel=3 panic=-1 cryptomgr.notests no5lvl no_timer_check -- pod",
+		"-append", "console=ttyS0 loglevel=3 panic=-1 cryptomgr.notests" + faster + " -- pod",
 		"-chardev", "socket,id=files,path=" + filesSocket, "-device", "vhost-user-fs-pci,chardev=files,tag=" + guestapi.ShareTag,
 		"-device", "virtio-serial-pci,max_ports=2", "-chardev", "socket,id=port,fd=3",
 		"-device", "virtserialport,chardev=port,name=" + guestapi.Port,

@@ -11,7 +11,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 

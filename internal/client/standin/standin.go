@@ -7,8 +7,8 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 

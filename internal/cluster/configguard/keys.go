@@ -129,8 +129,8 @@ func nodeChanges(was config.VirtualNode, next *config.Config) []change {
 				now.Network, now.NetworkPolicies, now.ClusterDNS = was.Network, was.NetworkPolicies, was.ClusterDNS
 			}),
 		undoneBy(compare(at+"runtimes", sandboxLabel(was), new(sandboxLabel(*now)), "The Nodes would no longer suit",
-			loses(func(n *config.VirtualNode) { n.Runtimes, n.SandboxAcceptsVMs = now.Runtimes, now.SandboxAcceptsVMs })),
-			func() { now.Runtimes, now.SandboxAcceptsVMs = was.Runtimes, was.SandboxAcceptsVMs }),
+			loses(func(n *config.VirtualNode) { copyRuntimes(n, now) })),
+			func() { copyRuntimes(now, &was) }),
 		compare(at+"taints", was.Taints, &now.Taints, "Kubernetes would evict", func(_ context.Context, w *workloads) []string {
 			return w.podsOf(func(p pod) bool { return p.undrained() && evicts(*now.Taints, p) && !evicts(*was.Taints, p) }, was)
 		}),
@@ -138,6 +138,10 @@ func nodeChanges(was config.VirtualNode, next *config.Config) []change {
 			func(_ context.Context, w *workloads) []string {
 				return w.claimsOf(func(c claim) bool { return c.isLocal() && now.Autoscale == nil }, was)
 			}))
+}
+
+func copyRuntimes(to, from *config.VirtualNode) {
+	to.Runtimes, to.SandboxAcceptsVMs, to.SandboxClass = from.Runtimes, from.SandboxAcceptsVMs, from.SandboxClass
 }
 
 func sandboxLabel(vn config.VirtualNode) string { return fmt.Sprint("sandbox=", vn.HasSandbox()) }

@@ -25,7 +25,8 @@ func TestEachKeyIsJudged(t *testing.T) {
 		"moving pods back is what the key asks for": "burst",
 		"it has no effect on an existing Node":      "providerID companionImage",
 		"it applies only to new jobs": "networkPolicies policiesExemptClient sandboxAcceptsVMs limits prePull nomadPriority " +
-			"podsPerClient processLimit memoryOversubscription defaultMemoryMB clusterDNS clusterDomain hostAccess defaultVMNetwork",
+			"podsPerClient processLimit memoryOversubscription defaultMemoryMB clusterDNS clusterDomain hostAccess defaultVMNetwork " +
+			"defaultKernelRights sandboxClass",
 	} {
 		judged = append(judged, strings.Fields(keys)...)
 	}

@@ -9,11 +9,11 @@ import (
 )
 
 // VMPods reports what the VMs of ordinary pods lack on this machine. It has the arguments of [vmparts.Find]. A machine
-// without qemu is not meant for VMs, and gets no warning.
+// without qemu is not meant for VMs, and gets no warning. [GuestProgram] warns of that program.
 func VMPods(kernel, programs string) []report.Check {
 	check := report.Check{Where: "this machine", What: "VM pods", Result: report.Warn}
 	switch parts, err := vmparts.Find(kernel, programs); {
-	case parts.Qemu == "" && kernel == vmpod.OwnKernel:
+	case (parts.Qemu == "" || parts.Guest == "") && kernel == vmpod.OwnKernel:
 		return nil
 	case err != nil:
 		check.Found, check.Remedy = strings.ReplaceAll(err.Error(), "\n", "; "), vmpod.Install

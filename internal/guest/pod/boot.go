@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -33,6 +34,9 @@ func Init() error {
 	}
 	if err := mountSystem(); err != nil {
 		return err
+	}
+	if err := copyRunc(); err != nil {
+		return fmt.Errorf("copy runc: %w", err)
 	}
 	port, err := launch.AwaitPort()
 	if err != nil {
@@ -86,4 +90,21 @@ func mountSystem() error {
 		err = errors.Join(err, os.Symlink("/proc/self/fd"+to, "/dev/"+name))
 	}
 	return errors.Join(err, os.WriteFile("/proc/sys/kernel/modprobe", []byte(guestapi.Modprobe), 0))
+}
+
+// copyRunc keeps runc and its libraries in memory. Otherwise, each use would read them from the client again.
+func copyRunc() error {
+	loader, _ := filepath.Glob("/lib/ld-*")            // the patterns are valid
+	libraries, _ := filepath.Glob("/lib/lib[cs][.e]*") // libc and libseccomp
+	for _, file := range slices.Concat(loader, libraries, []string{guestapi.Runc}) {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		own := "/run/copy-" + filepath.Base(file)
+		if err := errors.Join(os.WriteFile(own, data, 0o755), unix.Mount(own, file, "", unix.MS_BIND, "")); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/ocilog"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/server"
 )

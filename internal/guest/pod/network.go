@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fdsock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/server"
 )

@@ -1,0 +1,40 @@
+package e2e
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+)
+
+// dockerImages makes the example's two images from the programs of this machine.
+const dockerImages = `cd "$1"; mkdir -p bin lib tmp etc run; chmod 1777 tmp; cp "$2" bin/busybox
+	for name in $(bin/busybox --list | grep -vx 'busybox\|modprobe'); do ln -s busybox bin/$name; done
+	add() {
+		mkdir -p usr/bin; for name; do cp -L $(which $name) usr/bin; done
+		cp -L --parents $(ldd usr/bin/* $extensions 2>/dev/null | grep -o '[[:space:]]/[^ ]*' | sort -u) $extensions .
+	}
+	add docker
+	mv lib usr/lib; mkdir lib; path='ENV PATH=/usr/bin:/bin'
+	tar -c . | docker import -c "$path" - docker:28-cli
+	extensions=$(ls /usr/lib/*/xtables/*)
+	add dockerd containerd containerd-shim-runc-v2 runc iptables docker-init docker-proxy
+	tar -c . | docker import -c "$path" - docker:28-dind`
+
+//test:lane test-vm-pods
+func TestExampleVMPodDocker(t *testing.T) {
+	ns := namespace(t, kube)
+	busybox, err := devcluster.StaticBusybox()
+	must(t, err)
+	for _, name := range []string{"docker:28-cli", "docker:28-dind"} {
+		t.Cleanup(func() { _ = cluster.RemoveImage(context.Background(), name) }) // fails if the test has not made it
+	}
+	onClientMachine(t, dockerImages, t.TempDir(), busybox)
+	kubectl(t, "-n", ns, "apply", "-f", "../../examples/vm-pod-docker")
+	kubectl(t, "-n", ns, "wait", "job/build", "--for=jsonpath={.status.conditions[0].status}=True", "--timeout=20m")
+	if got := kubectl(t, "-n", ns, "logs", "job/build", "-c", "build"); !strings.HasSuffix(got, "\nbuilt and run in a VM pod\n") {
+		t.Errorf("got the log %q, and from Docker:\n%s", got, kubectl(t, "-n", ns, "logs", "job/build", "-c", "docker"))
+	}
+	kubectl(t, "-n", ns, "delete", "-f", "../../examples/vm-pod-docker")
+}
