@@ -163,7 +163,7 @@ func (b *builder) kernelSecurity(c *container) {
 		!c.rights.Privileged && len(c.rights.Capabilities) == 0
 }
 
-// notDropped returns the capabilities that an added name stands for. As with containerd, a drop of the same name wins.
+// notDropped returns the capabilities that an added name means. As with containerd, a drop of the same name wins.
 func notDropped(added string, drop []corev1.Capability) []string {
 	dropped := func(name string) bool {
 		return slices.ContainsFunc(drop, func(d corev1.Capability) bool { return capability(d) == name })

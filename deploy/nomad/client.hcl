@@ -30,7 +30,7 @@ client {
   bridge_network_hairpin_mode = true
 
   meta {
-    # The CPU model of VMs (docs/vms.md). qemu's default is too old for RHEL 9 and its relatives.
+    # The CPU model of VMs (docs/vms/overview.md). qemu's default is too old for RHEL 9 and its relatives.
     # If the qemu plugin has an args_allowlist without -cpu, this must be empty.
     qemu_cpu = "max"
 
@@ -44,7 +44,7 @@ client {
     # would let every job run programs and write files as root, or recurse without end.
     function_denylist = ["plugin", "writeToFile", "executeTemplate"]
 
-    # Jobs of the first layout (docs/compatibility.md) have templates that read Nomad Variables.
+    # Jobs of the first layout (docs/design/versions.md) have templates that read Nomad Variables.
     # A client renders them again when it restarts. If the servers are unreachable, this fails,
     # and after 12 attempts (5 minutes) Nomad kills the pod. 0 means no limit.
     nomad_retry {
@@ -67,9 +67,8 @@ plugin "docker" {
     # Nomad versions is no longer available.
     infra_image = "registry.k8s.io/pause:3.10.1"
 
-    # nomad-kubelet is the runtime that starts the containers of pods (docs/install.md). It is
-    # required. nomad-kubelet-sandbox is the same runtime with gVisor (docs/sandboxes.md), and
-    # nomad-kubelet-vm with a VM for each pod (docs/pods/vm-pods.md).
+    # nomad-kubelet is the runtime that starts the containers of pods. It is required. The last
+    # two are the same runtime with gVisor, and with a VM for each pod (docs/pods/kernels.md).
     allow_runtimes = ["runc", "nvidia", "nomad-kubelet", "nomad-kubelet-sandbox", "nomad-kubelet-vm"]
 
     # Required for hostPath volumes. hostAccess in the configuration of nomad-kubelet lists the

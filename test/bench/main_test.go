@@ -119,7 +119,7 @@ func start(ctx context.Context) (err error) {
 	}
 	var node config.VirtualNode
 	c, err := slot.Start(ctx, devcluster.Options{
-		MockRuntime: true, VMImage: true, Sandbox: true,
+		MockRuntime: true, VMImage: true, Sandbox: true, VMPods: *program == "",
 		CacheDir: filepath.Join(testbed.Root, ".dev", "bench-cache"),
 		// For debugging: Nomad's profiles show how many queries are waiting.
 		ExtraNomadHCL: "enable_debug = true\n" +

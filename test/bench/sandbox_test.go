@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -10,8 +11,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// sandboxDelay is the goal for how much later a pod is Ready in gVisor than with runc.
-const sandboxDelay = 300 * time.Millisecond
+// sandboxFactor is the goal for how much longer a pod takes to be Ready in gVisor than with runc.
+const sandboxFactor = 1.5
 
 // BenchmarkSandbox measures the time from the creation of a pod until it is Ready, alternately in gVisor and with runc.
 func BenchmarkSandbox(b *testing.B) {
@@ -37,6 +38,7 @@ func sandboxPods(b *testing.B, figure string, build func(string) *corev1.Pod) {
 	added := figures.Median(times[0]) - figures.Median(times[1])
 	b.ReportMetric(float64(added.Milliseconds()), "ms-added")
 	report.Goal(b, figure+", created to Ready", spread(times[0])+", "+ms(added)+" later",
-		"the same pod with runc: "+spread(times[1]), "at most "+ms(sandboxDelay)+" later", added <= sandboxDelay)
+		"the same pod with runc: "+spread(times[1]), fmt.Sprint("at most ", sandboxFactor, " times as long"),
+		figures.Median(times[0]).Seconds() <= sandboxFactor*figures.Median(times[1]).Seconds())
 	report.Detail(figure+" [ms]", [2][]int64{msList(times[0]), msList(times[1])})
 }

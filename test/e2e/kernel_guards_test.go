@@ -11,9 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
@@ -51,6 +54,15 @@ func awaitNoKernel(t *testing.T, p *corev1.Pod) {
 	})
 }
 
+// loopDevice returns the number of a new block device with a few zeros.
+func loopDevice(t *testing.T) uint64 {
+	name := onClientMachine(t, `truncate -s 4096 "$1"; losetup --find --show "$1"`, filepath.Join(t.TempDir(), "disk"))
+	t.Cleanup(func() { onClientMachine(t, `losetup --detach $1`, name) })
+	var stat unix.Stat_t
+	must(t, unix.Stat(name, &stat))
+	return stat.Rdev
+}
+
 // Root with all rights stays in its pod. The claim has a harmless device and a socket of the client.
 func TestKernelIsConfined(t *testing.T) {
 	t.Parallel()
@@ -71,12 +83,18 @@ func TestKernelIsConfined(t *testing.T) {
 	socket, err := net.ListenPacket("unixgram", fmt.Sprintf("/proc/self/fd/%d/socket", part.Fd()))
 	must(t, err)
 	defer socket.Close()
-	must(t, errors.Join(unix.Mknod(dir+"/part/zero", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 5))),
+	// A guest would open its own /dev/zero, but its loop devices are empty.
+	device := unix.Mknod(dir+"/part/device", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 5)))
+	if *vmPods {
+		device = errors.Join(device, os.Remove(dir+"/part/device"),
+			unix.Mknod(dir+"/part/device", unix.S_IFBLK|0o666, int(loopDevice(t))))
+	}
+	must(t, errors.Join(device,
 		os.WriteFile(dir+"/outside", nil, 0o644), os.WriteFile(dir+"/fixed/file", []byte("fixed"), 0o666)))
 	script := `exec 2>/dev/null; mount -t tmpfs none /mnt || { mkdir /mnt; mount -t tmpfs none /mnt; } && echo mounts
 		for at in /conf /fixed; do mount -o remount,rw $at; touch $at/new; done; echo changed >/fixed/file
 		ln -sf /data/socket /dev/log; logger hello; mknod /data/null c 1 3; ls /data/../outside`
-	if *vmPods { // the guest's own root has all that it can get. Its kernel would take 1:5 for its own device
+	if *vmPods { // the guest's own root has all that it can get
 		script += `; mount -t virtiofs ` + guestapi.ShareTag + ` /mnt; find /mnt -name outside; touch /mnt/new /mnt/lib/new
 			for file in $(find /mnt -name file -o -name greeting); do echo changed >$file; echo found; done | uniq; ls /mnt/new /mnt/lib/new`
 	}
@@ -84,10 +102,10 @@ func TestKernelIsConfined(t *testing.T) {
 	if got := shellIn(t, p, script+"; true"); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := shellIn(t, p, "head -c 1 /data/zero 2>/dev/null | wc -c; ls /conf; cat /conf/greeting"); got != "0\ngreeting\nhello" {
+	if got := shellIn(t, p, "head -c 1 /data/device 2>/dev/null | wc -c; ls /conf | grep new; cat /conf/greeting"); got != "0\nhello" {
 		t.Errorf("got %q, want no byte of the device, and the ConfigMap as it was", got)
 	}
-	if got := onClientMachine(t, `cd $1; ls part fixed; cat fixed/file`, dir); got != "fixed: file part: socket zero fixed" {
+	if got := onClientMachine(t, `cd $1; ls part fixed; cat fixed/file`, dir); got != "fixed: file part: device socket fixed" {
 		t.Errorf("the claim has %q", got)
 	}
 	must(t, socket.SetReadDeadline(time.Now().Add(100*time.Millisecond)))
@@ -100,21 +118,26 @@ func TestKernelIsConfined(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 	other := p.Status.PodIP[:strings.LastIndexByte(p.Status.PodIP, '.')] + ".251"
-	shellIn(t, p, fmt.Sprintf(`to=$(ip route | awk '/^default/ { print $3 }'); ip address add %[1]s/32 dev eth0
-		for from in %[1]s %s; do echo $from | timeout 3 nc -u -w 1 -s $from $to %d; done; true`,
-		other, p.Status.PodIP, l.LocalAddr().(*net.UDPAddr).Port))
-	must(t, l.SetReadDeadline(time.Now().Add(time.Minute)))
-	if _, from, err := l.ReadFrom(make([]byte, 100)); err != nil || from.(*net.UDPAddr).IP.String() != p.Status.PodIP {
-		t.Errorf("got a packet from %v (error: %v), want only one from %s", from, err, p.Status.PodIP)
+	shellIn(t, p, fmt.Sprintf(`to=$(ip route | awk '/^default/ { print $3 }'); own=$(ip -o -4 address show eth0 | awk '{ print $4 }')
+		send() { timeout 2 nslookup name $to:%d; true; }
+		send; ip address del $own dev eth0 && ip address add %s/${own#*/} dev eth0 && send`, l.LocalAddr().(*net.UDPAddr).Port, other))
+	must(t, l.SetReadDeadline(time.Now().Add(time.Second)))
+	senders := sets.New[string]()
+	for _, from, err := l.ReadFrom(nil); err == nil; _, from, err = l.ReadFrom(nil) {
+		senders.Insert(from.(*net.UDPAddr).IP.String())
+	}
+	if !senders.Equal(sets.New(p.Status.PodIP)) {
+		t.Errorf("got packets from %v, want only %s", senders, p.Status.PodIP)
 	}
 
 	// It cannot raise its limit, and the whole kernel has one on the client.
 	limit := onClientMachine(t, `cat /sys/fs/cgroup/memory$(grep :memory: /proc/$1/cgroup | cut -d: -f3)/memory.limit_in_bytes`,
 		fmt.Sprint(keeperOf(t, p).PID()))
-	if len(limit) != len("100000000") || limit > "500000000" {
+	if want := map[bool]int{false: 64 + 48, true: 65 + 256 + 2*vmpod.TranslatedMB}[*vmPods]; limit != fmt.Sprint(want<<20) {
 		t.Errorf("the kernel has the limit %s", limit)
 	}
-	execIn(t, p, "c", nil, "sh", "-c", "echo max >/sys/fs/cgroup/memory.max; dd if=/dev/zero of=/dev/null bs=600M count=1")
+	execIn(t, p, "c", nil, "sh", "-c", `echo max >/sys/fs/cgroup/memory.max
+		for i in 1 2 3 4 5; do dd if=/dev/zero bs=50M count=1 | sleep 60 & done; wait`)
 	if p = await(t, kube, p, kernelStart, "failed", phase(corev1.PodFailed)); status(p, "c").State.Terminated.Reason != "OOMKilled" {
 		t.Errorf("want OOMKilled: %s", describe(p))
 	}

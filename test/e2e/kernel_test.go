@@ -88,8 +88,10 @@ func TestKernelRunsWholePod(t *testing.T) {
 	shellIn(t, p, inOwnKernel()+" && ln -s /shared/socket /dev/log && logger by socket && echo by FIFO >/shared/fifo")
 	awaitShell(t, p, "peer", `cat /shared/got /shared/piped /dev/shm/f; grep -o 'by socket' /shared/messages
 		flock -n /shared/lock true || echo locked; pidof httpd`, "page\nby FIFO\nmemory\nby socket\nlocked\n")
+	withSidecar := p.DeepCopy()
+	withSidecar.Spec.Containers = append(withSidecar.Spec.Containers, p.Spec.InitContainers[0])
 	eventually(t, time.Minute, "only one container has much memory", func() error {
-		_, stats := summaryOf(t, cluster, p, time.Minute)
+		_, stats := summaryOf(t, cluster, withSidecar, time.Minute)
 		for _, c := range stats.Containers {
 			if large := *c.Memory.WorkingSetBytes >= 40<<20; large != (c.Name == "peer") {
 				return fmt.Errorf("%s has %d bytes", c.Name, *c.Memory.WorkingSetBytes)

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/fsnotify/fsnotify"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -115,7 +116,11 @@ func TestSecretStaysInMemory(t *testing.T) {
 		if got := shellIn(t, p, `echo $WORD; ls -l /proc/$$/fd | grep memfd; true`); got != secret+"\n" {
 			t.Errorf("a command got %q", got)
 		}
-		if text := commands(); strings.Contains(text, secret) || !strings.Contains(text, string(p.UID)) {
+		own := string(p.UID)
+		if p.Spec.RuntimeClassName != nil { // the file then describes the command's stand-in
+			own = standin.Command
+		}
+		if text := commands(); strings.Contains(text, secret) || !strings.Contains(text, own) {
 			t.Errorf("containerd's files for commands have the Secret, or nothing about the pod: %.2000s", text)
 		}
 		// These are the container's bundle, and its state in runc or runsc.

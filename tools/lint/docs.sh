@@ -10,12 +10,8 @@ for file in *.md $(find docs examples -name '*.md' ! -name conformance.md); do
 		END { exit bad }' "$file" || found=1
 done
 
-# Any change of client.hcl, even of a comment, asks each operator to restart Nomad. So its comments keep the former
-# paths of pages until a setting changes.
-frozen=deploy/nomad/client.hcl
-[ "$(cksum $frozen 2>/dev/null)" = "2297067640 4750 $frozen" ] || frozen=
 {
 	git ls-files --cached --others --exclude-standard 2>/dev/null | grep . ||
 		find . \( -name .dev -o -name .git -o -name bin -o -name dist \) -prune -o -type f -print | cut -c3-
-} | LC_ALL=C awk -v frozen="$frozen" -f "$(dirname "$0")/links.awk" || found=1
+} | LC_ALL=C awk -f "$(dirname "$0")/links.awk" || found=1
 exit $found

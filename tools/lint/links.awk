@@ -72,7 +72,7 @@ BEGIN { contents = "docs/README.md" }
 	file = $0
 	fenced = number = 0
 	isPage = file ~ /\.md$/ && file !~ /\/testdata\//
-	while ((status = (getline line <file)) > 0 && file != frozen) {
+	while ((status = (getline line <file)) > 0) {
 		number++
 		if (isPage) markdown(line)
 		if (line ~ /\.(md|png)/) paths(line)

@@ -107,6 +107,15 @@ func (a *answer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// usage decodes the answer. It believes no size that the VM cannot have.
+func (a answer) usage(most uint64) (u podkernel.Usage, err error) {
+	err = json.Unmarshal(a, &u)
+	for _, size := range []*uint64{&u.Memory, &u.WorkingSet, &u.RSS, &u.Cache} {
+		*size = min(*size, most)
+	}
+	return u, err
+}
+
 func (v *vm) usage(id string) (u podkernel.Usage, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), answerLimit)
 	defer cancel()
@@ -114,8 +123,7 @@ func (v *vm) usage(id string) (u podkernel.Usage, err error) {
 	if _, err := v.do(ctx, guestapi.Request{Op: guestapi.OpUsage, ID: id}, guestconn.Streams{Out: &out}); err != nil {
 		return u, err
 	}
-	err = json.Unmarshal(out, &u)
-	return u, err
+	return out.usage(uint64(v.MemoryMB) << 20)
 }
 
 func (v *vm) dial(port int) (conn *os.File, halfCloses bool, err error) {
@@ -143,7 +151,7 @@ type afterSign struct {
 
 func (w *afterSign) Write(p []byte) (int, error) {
 	data := p
-	if !w.seen {
+	if !w.seen && len(p) > 0 {
 		w.seen, data = true, p[1:]
 		close(w.sign)
 	}

@@ -52,7 +52,7 @@ func (v *vm) boot() error {
 	if err := errors.Join(makeShare(tools), writeInitrd(parts), os.Mkdir(jailDir, 0o555)); err != nil {
 		return err
 	}
-	machine := guestapi.Machine{Pod: v.Pod, Hostname: v.Hostname}
+	machine := guestapi.Machine{Pod: v.Pod, Hostname: v.Hostname, Files: min(openFiles()/4, vmpod.CachedFiles)}
 	var tap *os.File
 	if !v.Offline {
 		if tap, machine.Network, err = vmnet.ConnectVM(podNetwork); err != nil {
@@ -112,14 +112,18 @@ func (v *vm) startPrograms(
 	return net.FileConn(own.File)
 }
 
+// openFiles returns how many descriptors virtiofsd can have. It needs one for each file that the guest knows.
+func openFiles() int {
+	var files unix.Rlimit
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // the resource is valid
+	return int(min(files.Max, 1<<20))
+}
+
 // virtiofsdArgs keeps the namespaces and the seccomp filter of virtiofsd. The guest can create no device. Its trusted
 // attributes, which an overlay needs, are ordinary ones on the client.
 func virtiofsdArgs(parts vmparts.Parts) []string {
 	const attributes = ":map:trusted.:user.guest.:"
-	var files unix.Rlimit
-	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // the resource is valid
-	both := []string{"--fd=3", fmt.Sprint("--thread-pool-size=", vmpod.FileThreads),
-		fmt.Sprint("--rlimit-nofile=", min(files.Max, 1<<20))} // it has a descriptor for each file that the guest knows
+	both := []string{"--fd=3", fmt.Sprint("--thread-pool-size=", vmpod.FileThreads), fmt.Sprint("--rlimit-nofile=", openFiles())}
 	if parts.OldVirtiofsd() {
 		return append(both, "-o", "source="+viewDir+",sandbox=namespace,cache=auto,announce_submounts,modcaps=-mknod,"+
 			"log_level=warn,xattr,xattrmap="+attributes)

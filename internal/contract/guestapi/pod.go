@@ -48,6 +48,8 @@ const PauseID = "pause"
 
 // Machine has the settings of the guest.
 type Machine struct {
+	// Files is how many files of the client the guest should keep in its caches.
+	Files int `json:"files"`
 	podkernel.Pod
 	Hostname string `json:"hostname"`
 	// Network is nil if the guest has only its loopback device.

@@ -49,12 +49,15 @@ const TranslatedMB = 48
 // FileThreads is how many requests virtiofsd serves at once.
 const FileThreads = 16
 
-// Limits returns the limits on the client: of memory in bytes, and of processes and threads. A guest cannot reach them
-// by using all its memory.
+// CachedFiles is how many files of the client a guest keeps in its caches. Each takes about 2 KiB on the client.
+const CachedFiles = 16 << 10
+
+// Limits returns the limits on the client: of memory in bytes, and of processes and threads. With KVM, the first is that
+// of the containers, the overhead of [Class], and 3 percent for the tables of pages in the guest and on the client.
 func Limits(p podkernel.Pod, kvm bool) (memory, processes int64) {
-	const keeperThreads = 128
-	m := vmlimits.Machine{MemoryMB: GuestMB(p), CPUs: p.CPUs, KVM: true} // emulation has a far smaller buffer here
-	if memory = m.MemoryLimitMB(); !kvm {
+	const programsMB, keeperThreads = 144, 128
+	m := vmlimits.Machine{MemoryMB: GuestMB(p), CPUs: p.CPUs, KVM: true}
+	if memory = m.MemoryMB + programsMB + p.MemoryMB/100; !kvm {
 		memory += 2 * TranslatedMB
 	}
 	return memory << 20, m.Threads() + FileThreads + keeperThreads

@@ -52,6 +52,7 @@ func prepare(m guestapi.Machine) error {
 	if err != nil {
 		return fmt.Errorf("limit the containers: %w", err)
 	}
+	go forgetFiles(m.Files)
 	if m.SharePID {
 		return startPause()
 	}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -37,4 +38,26 @@ func TestExampleVMPodDocker(t *testing.T) {
 		t.Errorf("got the log %q, and from Docker:\n%s", got, kubectl(t, "-n", ns, "logs", "job/build", "-c", "docker"))
 	}
 	kubectl(t, "-n", ns, "delete", "-f", "../../examples/vm-pod-docker")
+}
+
+// A guest that reads many files, and fills its memory with their contents, stays within the limits on the client.
+//
+//test:lane test-vm-pods
+func TestVMPodWithManyFiles(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	createClaim(t, ns, newClaim("data", "1Gi"))
+	p := pod("p", idle, ownKernel, mountClaim("data"))
+	p.Spec.Containers[0].Resources = memoryLimit("256Mi")
+	p = await(t, kube, create(t, kube, ns, p), kernelStart, "ready", ready)
+	_, dir := volumeOf(t, ns, "data")
+	onClientMachine(t, `cd $1; mkdir many; cd many; seq 40000 | split -l 1 -a 4`, dir)
+	const script = `find /data/many -type f -size +0 | wc -l; head -c 200m /dev/zero >/data/large; cat /data/large | wc -c`
+	if out, err := tryKubectl(t, "", "-n", ns, "exec", "p", "--", "sh", "-c", script); out != "40000\n209715200\n" {
+		t.Errorf("got %.300q and error %v", out, err)
+	}
+	const most = `for pid in $(pgrep -P $(pgrep -P $1 virtiofsd)); do [ $(ls /proc/$pid/fd | wc -l) -lt 20000 ] && echo few; done`
+	if got := onClientMachine(t, most, fmt.Sprint(keeperOf(t, p).PID())); got != "few" {
+		t.Errorf("virtiofsd has many descriptors: %q", got)
+	}
 }
