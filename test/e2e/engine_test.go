@@ -57,7 +57,7 @@ func TestEngineHasOwnContainerd(t *testing.T) {
 		cluster.DockerContainerdSocket(), dockerIDOf(t, p))
 }
 
-//test:lane test-docker test-vm-pods
+//test:lane test-docker
 func TestOpenFiles(t *testing.T) {
 	currentDocker(t)
 	var host unix.Rlimit

@@ -48,7 +48,7 @@ func TestReaderOfClaim(t *testing.T) {
 			os.Rename(next, filepath.Join(dir, "part"))))
 		p = await(t, kube, p, sandboxStart, "finished", phase(corev1.PodSucceeded))
 		want := "page\nlo ::1/128\nzero\n1\n"
-		if p.Spec.RuntimeClassName != nil {
+		if p.Spec.RuntimeClassName != nil && !*vmPods { // a guest opens its own device
 			want = "page\nlo ::1/128\nzero\n0\n"
 		}
 		if got := logs(t, kube, p, &corev1.PodLogOptions{}); got != want {

@@ -20,9 +20,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 
-// defaultSysctls are those that Docker and containerd give to a pod.
+// defaultSysctls are those that a pod has on a node with a kubelet and containerd.
 var defaultSysctls = map[string]string{
-	"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647",
+	"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647", "vm.overcommit_memory": "1",
 }
 
 // prepare implements [guestapi.OpPrepare].
