@@ -3,10 +3,16 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 )
 
 // dockerImages makes the example's two images from the programs of this machine.
@@ -14,10 +20,12 @@ const dockerImages = `cd "$1"; mkdir -p bin lib tmp etc run; chmod 1777 tmp; cp 
 	for name in $(bin/busybox --list | grep -vx 'busybox\|modprobe'); do ln -s busybox bin/$name; done
 	add() {
 		mkdir -p usr/bin; for name; do cp -L $(which $name) usr/bin; done
-		cp -L --parents $(ldd usr/bin/* $extensions 2>/dev/null | grep -o '[[:space:]]/[^ ]*' | sort -u) $extensions .
+		for file in $(ldd usr/bin/* $extensions 2>/dev/null | grep -o '[[:space:]]/[^ ]*' | sort -u) $extensions; do
+			cp -L --parents $file .
+		done
 	}
 	add docker
-	mv lib usr/lib; mkdir lib; path='ENV PATH=/usr/bin:/bin'
+	path='ENV PATH=/usr/bin:/bin'
 	tar -c . | docker import -c "$path" - docker:28-cli
 	extensions=$(ls /usr/lib/*/xtables/*)
 	add dockerd containerd containerd-shim-runc-v2 runc iptables docker-init docker-proxy
@@ -59,5 +67,31 @@ func TestVMPodWithManyFiles(t *testing.T) {
 	const most = `for pid in $(pgrep -P $(pgrep -P $1 virtiofsd)); do [ $(ls /proc/$pid/fd | wc -l) -lt 20000 ] && echo few; done`
 	if got := onClientMachine(t, most, fmt.Sprint(keeperOf(t, p).PID())); got != "few" {
 		t.Errorf("virtiofsd has many descriptors: %q", got)
+	}
+}
+
+// An operator can make VM pods the sandboxes of a namespace. doctor and test know them.
+//
+//test:lane test-vm-pods
+func TestVMPodsAsSandboxes(t *testing.T) {
+	storage{fleet{newTestCluster(t, func(o *devcluster.Options) {
+		o.NoDocker, o.VMPods = false, true
+		o.Configure = func(c *config.Config) { c.VirtualNodes[0].SandboxClass = vmpod.Class }
+	})}}.replaceShared(t)
+	ns, p := namespace(t, kube), pod("p", inOwnKernel())
+	labelNamespace(t, ns, "sandbox", p)
+	await(t, kube, create(t, kube, ns, p), kernelStart, "succeeded", phase(corev1.PodSucceeded))
+	p.Name, p.Spec.Containers[0].SecurityContext = "privileged", &corev1.SecurityContext{Privileged: new(true)}
+	_, err := kube.CoreV1().Pods(ns).Create(t.Context(), p, metav1.CreateOptions{})
+	if err == nil || !strings.Contains(err.Error(), "kernelRights") {
+		t.Errorf("got the error %v for rights that the class does not allow", err)
+	}
+	for want, args := range map[string][]string{
+		`ok +VM pods +installed`: {"doctor", "--config", cluster.ConfigFile()},
+		`ok +exec in the VM pod`: {"test", "--image=" + image, "--kubeconfig=" + cluster.KubeconfigFile()},
+	} {
+		if out, err := runNomadKubelet(t, args...); err != nil || !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("got the error %v, want %s in\n%s", err, want, out)
+		}
 	}
 }

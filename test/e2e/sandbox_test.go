@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -56,10 +57,12 @@ func TestSandbox(t *testing.T) {
 	})
 }
 
-// testNoGVisor needs a cluster whose client lacks runsc.
+// testNoGVisor needs a cluster whose client lacks runsc, and is not set up for VM pods.
 func (h *testCluster) testNoGVisor(t *testing.T) {
 	ns := namespace(t, h.kube)
 	awaitEventWith(t, h.kube, create(t, h.kube, ns, pod("unbound", "true", sandboxed)), "UnschedulableOnNomad", "has gVisor")
+	inVM := func(p *corev1.Pod) { p.Spec.RuntimeClassName = new(vmpod.Class) }
+	awaitEventWith(t, h.kube, create(t, h.kube, ns, pod("vm", "true", inVM)), "UnschedulableOnNomad", "the software for VM pods")
 	p := create(t, h.kube, ns, pod("p", "true", sandboxed, func(p *corev1.Pod) { p.Spec.NodeName = "nomad" }))
 	awaitEventWith(t, h.kube, p, "FailedPlacement", "install runsc there, and run nomad-kubelet client-setup")
 }
