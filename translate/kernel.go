@@ -118,8 +118,11 @@ func (b *builder) kernelSize(all []*container) (p podkernel.Pod) {
 		p.CPUs = max(1, (cmp.Or(p.CPULimit, request)+999)/1000)
 		return p
 	}
-	p.MemoryMB += int64(clampInt(toMB(*b.pod.Spec.Overhead.Memory())))
-	p.Processes = max(b.in.Node.ProcessLimit, 0) * peak(all, func(*container) int64 { return 1 })
+	// The overhead has gVisor's processes for one container. The class cannot tell how many there are.
+	const furtherMB = 12
+	together := peak(all, func(*container) int64 { return 1 })
+	p.MemoryMB += int64(clampInt(toMB(*b.pod.Spec.Overhead.Memory()))) + furtherMB*max(together-1, 0)
+	p.Processes = max(b.in.Node.ProcessLimit, 0) * together
 	return p
 }
 

@@ -81,7 +81,7 @@ containers: [{name: c, image: i, resources: {limits: {memory: 50Mi, cpu: 1}}}]`
 	for _, tc := range []struct {
 		runtime      Runtime
 		memory, cpus int64
-	}{{Runtime{Sandbox: true}, 348, 0}, {Runtime{VMPod: true}, 300, 3}} {
+	}{{Runtime{Sandbox: true}, 360, 0}, {Runtime{VMPod: true}, 300, 3}} {
 		kernel, _, err := kernelOf(t, tc.runtime, spec)
 		if err != nil {
 			t.Fatal(err)
@@ -89,6 +89,16 @@ containers: [{name: c, image: i, resources: {limits: {memory: 50Mi, cpu: 1}}}]`
 		if p := kernel.Pod; p.MemoryMB != tc.memory || p.CPUs != tc.cpus || p.CPULimit != 3000 {
 			t.Errorf("%+v: got %+v", tc.runtime, p)
 		}
+	}
+}
+
+// The runtime finds a mount by its path, so a second spelling could make a read-only volume writable.
+func TestKernelMountsHaveOwnPaths(t *testing.T) {
+	_, _, err := kernelOf(t, Runtime{Sandbox: true}, `
+volumes: [{name: v, emptyDir: {}}, {name: fixed, downwardAPI: {}}]
+containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /x/}, {name: fixed, mountPath: /x}]}]`)
+	if err == nil || !strings.Contains(err.Error(), "another mount also has the path /x") {
+		t.Errorf("got the error %v", err)
 	}
 }
 

@@ -130,11 +130,16 @@ func (b *builder) heldOptions(v *corev1.EmptyDirVolumeSource, inMemory bool) str
 
 // shares returns how the mounts of a container reach its kernel.
 func (b *builder) shares(c *container) map[string]podkernel.Share {
-	all := map[string]podkernel.Share{}
+	all, taken := map[string]podkernel.Share{}, map[string]bool{}
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
+		at := path.Clean("/" + m.MountPath)
+		if taken[at] { // one mount would get the other's right to write
+			b.reject(c.path+".volumeMounts["+m.MountPath+"].mountPath", "another mount also has the path %s: remove one", at)
+		}
+		taken[at] = true
 		if share, shared := b.share(m); shared {
-			all[path.Clean("/"+m.MountPath)] = share
+			all[at] = share
 		}
 	}
 	return all

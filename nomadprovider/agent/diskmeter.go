@@ -166,26 +166,25 @@ func (m *diskMeter) allocation(ctx context.Context, dir string, tasks []string) 
 		m.fail("", err)
 	}
 	// The pause container has /etc/hostname. With shareProcessNamespace, the pod can also write to its layer.
-	m.container(ctx, assume.SandboxName(filepath.Base(dir)))
-	for device := range m.pod.Pod { // the pod's own kernel has the files of all containers open
-		for _, u := range diskusage.Deleted(ctx, m.processes[filepath.Base(dir)], device) {
-			m.add(u)
-		}
+	layers := m.container(ctx, assume.SandboxName(filepath.Base(dir)))
+	// The pod's own kernel has the files of all containers open.
+	for _, u := range diskusage.Deleted(ctx, m.processes[filepath.Base(dir)], layers) {
+		m.add(u)
 	}
 }
 
-// container counts what Docker and containerd keep for a running container.
-func (m *diskMeter) container(ctx context.Context, name string) {
+// container counts what Docker and containerd keep for a running container. It returns the device of its layer.
+func (m *diskMeter) container(ctx context.Context, name string) (device uint64) {
 	c, ok := m.inspect(ctx, name, false)
 	if !ok {
-		return
+		return 0
 	}
 	root, err := m.Images.DataRoot(ctx)
 	if err != nil {
 		m.fail("", err)
-		return
+		return 0
 	}
-	device := m.tree(ctx, filepath.Dir(assume.ContainerConfig(root, c.ID)))
+	device = m.tree(ctx, filepath.Dir(assume.ContainerConfig(root, c.ID)))
 	for _, v := range c.Mounts {
 		if v.Type == mount.TypeVolume && dockerID.MatchString(v.Name) { // a VOLUME of the image
 			m.tree(ctx, v.Source)
@@ -203,6 +202,7 @@ func (m *diskMeter) container(ctx context.Context, name string) {
 	for _, u := range diskusage.Deleted(ctx, m.processes[c.ID], device) {
 		m.add(u)
 	}
+	return device
 }
 
 // askForLayer lets Docker measure a writable layer that is no overlay. One try can fail because files change.

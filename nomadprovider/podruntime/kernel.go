@@ -87,11 +87,23 @@ func (c *inKernel) enclose(d draft, _ *pod) error {
 			return errNotYet
 		}
 	}
+	limits, _, err := c.limits(d)
+	if err == nil && d.want.Allocation == "" { // an ephemeral container comes later, maybe with another configuration
+		err = c.keeper.Cgroup().Set(limits)
+	}
 	spec := filepath.Join(c.bundle, specFile)
-	if err := errors.Join(d.spec.write(spec), os.Rename(spec, filepath.Join(c.bundle, ownSpecFile))); err != nil {
+	if err := errors.Join(err, d.spec.write(spec), os.Rename(spec, filepath.Join(c.bundle, ownSpecFile)), withoutCPULimit(d.spec)); err != nil {
 		return err
 	}
 	return c.writeHelper(d.spec, d.process, nil, standInMemory, standInProcesses, standin.Command)
+}
+
+// withoutCPULimit is for a stand-in. It runs nothing of the pod, and the limit would delay each command twice.
+func withoutCPULimit(spec object) error {
+	linux, resources, cpu := object{}, object{}, object{}
+	err := errors.Join(spec.get("linux", &linux), linux.get("resources", &resources), resources.get("cpu", &cpu))
+	cpu.keep("shares", "cpus", "mems")
+	return errors.Join(err, resources.set("cpu", cpu), linux.set("resources", resources), spec.set("linux", linux))
 }
 
 // pass gives a connection to the stand-in that runc starts.

@@ -33,7 +33,9 @@ func (c *inKernel) stage(d draft) (*os.File, error) {
 	if err := stageSource(&mount{Source: root.Path}, filepath.Join(dir, keeperapi.RootDir)); err != nil {
 		return nil, fmt.Errorf("restrict the container's root: %w", err)
 	}
-	container := keeperapi.Container{Sources: map[string]keeperapi.Source{}, Rights: d.want.Kernel.Rights}
+	container := keeperapi.Container{
+		Sources: map[string]keeperapi.Source{}, Rights: d.want.Kernel.Rights, Ephemeral: d.want.Allocation != "",
+	}
 	for i := range mounts {
 		m, name := &mounts[i], strconv.Itoa(i)
 		if !m.isBind() {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
@@ -93,19 +95,31 @@ func (c *inKernel) admit(d draft, pod *pod) error {
 	return nil
 }
 
+// limits returns those of the keeper's cgroup, and whether a VM has KVM.
+func (c *inKernel) limits(d draft) (l vmlimits.Limits, kvm bool, err error) {
+	want := d.want.Kernel.Pod
+	l = vmlimits.Limits{Processes: want.Processes, Resources: runtimespec.Resources{
+		CPUShares: want.CPUShares, CPULimit: want.CPULimit, MemoryLimit: want.MemoryMB << 20,
+	}}
+	var env []string
+	if err = d.process.get("env", &env); c.runsc == "" {
+		kvm = slices.Contains(env, podkernel.AcceleratorVariable+"=kvm")
+		l.MemoryLimit, l.Processes = vmpod.Limits(want, kvm)
+	}
+	return l, kvm, err
+}
+
 func (c *inKernel) launch(d draft, pod *pod) (l keeperapi.Launch, err error) {
 	want := d.want.Kernel.Pod
 	l = keeperapi.Launch{
-		Boot:       keeperapi.Boot{Pod: want, Offline: d.want.Offline, Runsc: c.runsc, Kernel: c.vmKernel},
+		Boot: keeperapi.Boot{
+			Pod: want, Offline: d.want.Offline, Runsc: c.runsc, Kernel: c.vmKernel, Callers: podcgroup.OwnProcs(),
+		},
 		Allocation: c.keeper.Allocation,
-		Limits: vmlimits.Limits{Processes: want.Processes, Resources: runtimespec.Resources{
-			CPUShares: want.CPUShares, CPULimit: want.CPULimit, MemoryLimit: want.MemoryMB << 20,
-		}},
 	}
-	var env []string
-	if err := errors.Join(
-		d.spec.get("hostname", &l.Hostname), d.process.get("oomScoreAdj", &l.OOMScore), d.process.get("env", &env),
-	); err != nil {
+	l.Limits, l.KVM, err = c.limits(d)
+	l.Limits.CPULimit = 0 // the boot runs nothing of the pod. See [inKernel.enclose]
+	if err := errors.Join(err, d.spec.get("hostname", &l.Hostname), d.process.get("oomScoreAdj", &l.OOMScore)); err != nil {
 		return l, err
 	}
 	for _, v := range want.Held {
@@ -113,10 +127,7 @@ func (c *inKernel) launch(d draft, pod *pod) (l keeperapi.Launch, err error) {
 			return l, fmt.Errorf("%q is not the name of a volume", v.Name)
 		}
 	}
-	if c.runsc == "" {
-		l.KVM = slices.Contains(env, podkernel.AcceleratorVariable+"=kvm")
-		l.Limits.MemoryLimit, l.Limits.Processes = vmpod.Limits(want, l.KVM)
-	} else if _, err := os.Stat(c.runsc); err != nil {
+	if _, err := os.Stat(c.runsc); c.runsc != "" && err != nil {
 		return l, fmt.Errorf("%s is missing: %s", c.runsc, gvisor.Install)
 	}
 	if l.Pause, err = strconv.Atoi(filepath.Base(pod.proc)); err != nil {

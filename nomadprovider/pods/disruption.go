@@ -58,6 +58,19 @@ func storedDisruption(s *corev1.PodStatus) disruption {
 // deletes reports whether the pod is also deleted, as Kubernetes deletes the pods of a lost or drained Node.
 func (d disruption) deletes() bool { return d.reason == reasonClientLost || d.reason == reasonDrained }
 
+// cannotRepeat is for [podview.RepeatForbidden].
+func cannotRepeat(containers podview.View, client string) disruption {
+	const forbidden = ", and restartPolicy Never forbids to run the init containers again"
+	inKernel := func(k *podview.Container) bool { return k.Run.Kernel != "" }
+	switch {
+	case containers.Any(func(k *podview.Container) bool { exit, _ := k.LastExit(); return inKernel(k) && exit.OOMKilled }):
+		return disruption{reasonEvicted, "The pod has exceeded its memory limit" + forbidden, true}
+	case containers.Any(inKernel):
+		return because(reasonNetworkLost, "The pod's own kernel has ended"+forbidden)
+	}
+	return because(reasonNetworkLost, "Docker or the machine of client "+client+" has restarted"+forbidden)
+}
+
 // disruptionOf returns the disruption of a pod that has an allocation, if any.
 func (c *Controller) disruptionOf(p *pass) (d disruption) {
 	d, shortage := c.disruptions.get(p.pod.UID), c.shortages.get(p.pod.UID)
@@ -89,8 +102,7 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 		return because(reasonNetworkLost, fmt.Sprintf(
 			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName))
 	case repeat == podview.RepeatForbidden:
-		return because(reasonNetworkLost, fmt.Sprintf("Docker or the machine of client %s has restarted, "+
-			"and restartPolicy Never forbids to run the init containers again", a.NodeName))
+		return cannotRepeat(p.containers, a.NodeName)
 	case c.vanished(p):
 		return because(reasonAllocLost, fmt.Sprintf("Client %s no longer has the containers of allocation %s, "+
 			"for example because Kubernetes and Nomad were restored to a time before their end", a.NodeName, a.ID))

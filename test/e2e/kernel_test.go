@@ -162,9 +162,11 @@ func TestKernelSendsLastBytes(t *testing.T) {
 	}()
 	send := fmt.Sprintf("exec nc $(ip route | awk '/^default/ { print $3 }') %d -e head -c %d /dev/zero",
 		l.Addr().(*net.TCPAddr).Port, size)
-	p := pod("p", send, ownKernel)
+	p := pod("p", "until [ -e /dev/shm/go ]; do sleep 0.2; done; "+send, ownKernel)
 	p.Spec.InitContainers = []corev1.Container{container("first", send)}
-	await(t, kube, create(t, kube, namespace(t, kube), p), kernelStart, "succeeded", phase(corev1.PodSucceeded))
+	p = await(t, kube, create(t, kube, namespace(t, kube), p), kernelStart, "ready", ready)
+	debug(t, kube, p, "debug", "", "touch /dev/shm/go; "+idle, nil) // the pod does not wait for this one
+	await(t, kube, p, kernelStart, "succeeded", phase(corev1.PodSucceeded))
 	for range cap(results) {
 		select {
 		case got := <-results:
@@ -195,5 +197,25 @@ func TestKernelRights(t *testing.T) {
 		grep -E '^(Uid|CapBnd)' /proc/$(docker inspect -f '{{.State.Pid}}' $1)/status | cut -f2`, "c-"+translate.AllocID(&p.Status))
 	if want := "[] [] false 65534 " + strings.Repeat("0", 16); strings.ReplaceAll(got, "<no value>", "[]") != want {
 		t.Errorf("the stand-in has %q, want %q", got, want)
+	}
+}
+
+// A user creates files in a directory that only its fsGroup may write.
+func TestKernelKnowsGroups(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	createClaim(t, ns, newClaim("data", "1Mi"))
+	p := pod("p", "cd /data/group; touch file ../closed/file; mkdir dir; stat -c '%n %u %g' *", ownKernel, mountClaim("data"))
+	p.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(2000))}
+	first := container("init", "cd /data; mkdir -m 2770 group closed; chgrp 2000 group; chgrp 7 closed")
+	first.VolumeMounts = p.Spec.Containers[0].VolumeMounts
+	p.Spec.InitContainers = []corev1.Container{first}
+	p.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{RunAsUser: new(int64(1000)), RunAsGroup: new(int64(1000))}
+	p = await(t, kube, create(t, kube, ns, p), kernelStart, "succeeded", phase(corev1.PodSucceeded))
+	got := logs(t, kube, p, &corev1.PodLogOptions{Container: "c"})
+	for _, want := range []string{"dir 1000 2000\nfile 1000 2000\n", "closed/file: Permission denied"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -203,8 +203,12 @@ func (k *keeper) awaitRemoval(id string) (r keeperapi.Reply, err error) {
 	delete(k.containers, id)
 	delete(k.processes, id)
 	r.OOMKilled, r.Empty = c.oomKilled, len(k.containers) == 0
+	last := !c.Ephemeral
+	for _, other := range k.containers {
+		last = last && other.Ephemeral
+	}
 	k.mu.Unlock()
-	if err = c.removeErr; err == nil && r.Empty { // the pod's network can end with this container
+	if err = c.removeErr; err == nil && last { // the pod's network can end with this container
 		err = k.kernel.linger()
 	}
 	return r, err

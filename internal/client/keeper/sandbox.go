@@ -35,6 +35,7 @@ type sandbox struct {
 	// mu is held while the keeper talks to the first container, or prepares a volume.
 	mu               sync.Mutex
 	toHold, fromHold *os.File
+	callers          callers
 }
 
 const (
@@ -47,7 +48,7 @@ const (
 )
 
 // runsc returns a command whose errors are in the given log. Without an overlay, a container writes to Docker's layer,
-// where the agent measures its disk usage. All processes stay in the keeper's cgroup.
+// where the agent measures its disk usage. gVisor and its gofers stay in the keeper's cgroup.
 func (s *sandbox) runsc(log string, args ...string) *exec.Cmd {
 	return exec.Command(s.Runsc, append([]string{
 		"--root", stateDir, "--network=sandbox", "--overlay2=none", "--ignore-cgroups", "--log", log, "--log-format=json",
@@ -64,6 +65,7 @@ func (s *sandbox) held() []podkernel.Volume {
 
 func (s *sandbox) boot() error {
 	const bundle, log, pidFile = "/hold", "/hold/log", "/hold/pid"
+	s.callers = openCallers(s.Callers)
 	if err := enterRoot(s.Runsc, s.Runtime); err != nil {
 		return err
 	}
@@ -230,7 +232,7 @@ func (s *sandbox) linger() error {
 }
 
 func (s *sandbox) usage(id string) (podkernel.Usage, error) {
-	out, err := s.runsc(os.DevNull, "events", "--stats", id).Output()
+	out, err := s.callers.adopt(s.runsc(os.DevNull, "events", "--stats", id)).Output()
 	var event struct {
 		Data struct {
 			CPU    struct{ Usage struct{ Total uint64 } }

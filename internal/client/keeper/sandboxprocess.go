@@ -53,12 +53,14 @@ func (s *sandbox) start(own *process, stdio [3]*os.File) (_ running, err error) 
 	} else if p.spec.Terminal {
 		args = append(args, "--console-socket", p.file(".tty"))
 		console, err = fdsock.Listen(p.file(".tty"), unix.SOCK_STREAM)
-		defer console.Close()
 	}
 	started, sign, pipeErr := os.Pipe()
-	defer started.Close()
+	defer closeAll(console.File, started)
 	p.runsc = s.runsc(p.file(".log"), append(args, p.in.id)...)
 	p.runsc.Stdin, p.runsc.Stdout, p.runsc.Stderr, p.runsc.ExtraFiles = stdio[0], stdio[1], stdio[2], []*os.File{sign}
+	if p.isCommand() {
+		s.callers.adopt(p.runsc)
+	}
 	if err = errors.Join(err, pipeErr); err == nil {
 		err = p.runsc.Start()
 	}
@@ -99,7 +101,7 @@ func (p *sandboxProcess) signal(s unix.Signal) {
 	case p.terminal != nil && s == unix.SIGWINCH:
 		p.terminal.resize()
 	case !p.isCommand():
-		_ = p.sandbox.runsc(os.DevNull, "kill", p.id, strconv.Itoa(int(s))).Run()
+		_ = p.sandbox.callers.adopt(p.sandbox.runsc(os.DevNull, "kill", p.id, strconv.Itoa(int(s)))).Run()
 	case p.spec.Terminal && s != unix.SIGKILL:
 		_ = p.runsc.Process.Signal(s)
 	default:

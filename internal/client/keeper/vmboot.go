@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/initrd"
@@ -100,16 +101,32 @@ func (v *vm) startPrograms(
 	for _, cmd := range []*exec.Cmd{virtiofsd, qemu} {
 		cmd.Stdout, cmd.Stderr = output, output
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS}
+		start := func() error { return startAsRoot(cmd) }
 		if cmd == qemu { // virtiofsd makes its own
-			cmd.SysProcAttr.Cloneflags |= unix.CLONE_NEWPID
+			cmd.SysProcAttr.Cloneflags, start = cmd.SysProcAttr.Cloneflags|unix.CLONE_NEWPID, cmd.Start
 		}
 		cmd.WaitDelay = 100 * time.Millisecond // a child of virtiofsd can outlive it
-		if err := errors.Join(err, cmd.Start()); err != nil {
+		if err := errors.Join(err, start()); err != nil {
 			return nil, err
 		}
 		go func() { ended(fmt.Errorf("%s has ended: %v", filepath.Base(cmd.Path), cmd.Wait())) }()
 	}
 	return net.FileConn(own.File)
+}
+
+// startAsRoot starts a program that keeps its capabilities when it changes its user. virtiofsd creates a file as the
+// guest's user, but does not know that one's other groups. The guest's kernel has checked the permissions.
+func startAsRoot(cmd *exec.Cmd) error {
+	const noSetuidFixup = 1 << 2 // see capabilities(7)
+	var own errgroup.Group
+	own.Go(func() error {
+		runtime.LockOSThread() // never unlocked, so that the thread ends with this goroutine
+		if err := unix.Prctl(unix.PR_SET_SECUREBITS, noSetuidFixup, 0, 0, 0); err != nil {
+			return err
+		}
+		return cmd.Start()
+	})
+	return own.Wait()
 }
 
 // openFiles returns how many descriptors virtiofsd can have. It needs one for each file that the guest knows.

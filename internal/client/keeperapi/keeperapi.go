@@ -85,6 +85,8 @@ type Container struct {
 	// Sources says more about some of these names.
 	Sources map[string]Source `json:"sources,omitempty"`
 	Rights  podkernel.Rights  `json:"rights,omitzero"`
+	// Ephemeral is true for a container that the pod does not wait for.
+	Ephemeral bool `json:"ephemeral,omitempty"`
 	// Target is Docker's ID of the container whose PID namespace this one joins, or empty.
 	Target string `json:"target,omitempty"`
 }

@@ -40,6 +40,8 @@ type Boot struct {
 	Programs, Runtime string
 	// Runsc is the path of gVisor's runtime. Without it, the kernel is a VM.
 	Runsc string
+	// Callers is the [podcgroup.OwnProcs] of the runtime.
+	Callers []string
 	// Kernel is the value of vmpod.Flag.
 	Kernel string
 	KVM    bool

@@ -1,0 +1,31 @@
+package keeper
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+)
+
+// callers are the files cgroup.procs of the runtime that has started the keeper. A call of runsc takes megabytes and a
+// tenth of a second before it asks gVisor. That is not the pod's work, so it runs there, as runc does for other pods.
+type callers []*os.File
+
+func openCallers(paths []string) (c callers) {
+	for _, path := range paths {
+		if f, err := os.OpenFile(path, os.O_WRONLY, 0); err == nil { // without it, calls stay in the pod's cgroup
+			c = append(c, f)
+		}
+	}
+	return c
+}
+
+// adopt makes a command leave the pod's cgroup before it begins. It must start no process that serves the pod.
+func (c callers) adopt(cmd *exec.Cmd) *exec.Cmd {
+	script := ""
+	for _, f := range c {
+		script += fmt.Sprintf("echo 0 >&%[1]d 2>/dev/null; exec %[1]d>&-; ", 3+len(cmd.ExtraFiles))
+		cmd.ExtraFiles = append(cmd.ExtraFiles, f)
+	}
+	cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", script + `exec "$@"`, "sh"}, cmd.Args...)
+	return cmd
+}
