@@ -71,6 +71,8 @@ type mount struct {
 	GIDMappings json.RawMessage `json:"gidMappings,omitempty"`
 	// files is true for a [runtimespec.VolumeFiles].
 	files bool
+	// mayWrite is true for a volume that the job could also get as a writable one.
+	mayWrite bool
 	// whole is the volume of a source that is its subPath.
 	whole, subPath string
 }

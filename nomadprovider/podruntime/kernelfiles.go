@@ -93,6 +93,9 @@ func (c *inKernel) shareOf(m mount, want *podkernel.Spec) (share podkernel.Share
 		return podkernel.Share{Name: podkernel.SharedMemory.Name, Held: true}, true
 	}
 	share, shared = want.Shares[m.Destination]
+	if share.Writable && m.has("ro", "rro") && !m.mayWrite { // anyone who can submit Nomad jobs can ask for that
+		return share, false
+	}
 	return share, shared && (share.Held || c.runsc == "")
 }
 

@@ -96,6 +96,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 		}
 		m := bind(at, target, v.ReadOnly || v.Kind == runtimespec.VolumeFiles) // only the agent writes those
 		m.files = v.Kind == runtimespec.VolumeFiles
+		m.mayWrite = !m.files && v.Kind != runtimespec.VolumeImage
 		if v.Follow {
 			m.Options[1] = "rslave"
 		}

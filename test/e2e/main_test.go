@@ -116,7 +116,7 @@ func run(m *testing.M) (code int) {
 	tools := []devcluster.Prerequisite{
 		devcluster.Program("nft", "nftables"), devcluster.Program("qemu-img", "qemu-utils"), devcluster.DebianKeys(),
 		devcluster.Program("pgrep", "procps"), devcluster.Program("mkfs.ext4", "e2fsprogs"),
-		devcluster.Program("xz", "xz-utils"),
+		devcluster.Program("xz", "xz-utils"), devcluster.Program("depmod", "kmod"),
 	}
 	if err := devcluster.Require(ctx, tools, true, os.Stdout); err != nil {
 		return fail(err)
