@@ -3,6 +3,9 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -90,7 +93,9 @@ func TestVMPodsAsSandboxes(t *testing.T) {
 		`ok +VM pods +installed`: {"doctor", "--config", cluster.ConfigFile()},
 		`ok +exec in the VM pod`: {"test", "--image=" + image, "--kubeconfig=" + cluster.KubeconfigFile()},
 	} {
-		if out, err := runNomadKubelet(t, args...); err != nil || !regexp.MustCompile(want).MatchString(out) {
+		cmd := exec.CommandContext(t.Context(), filepath.Join(binDir(), "nomad-kubelet"), args...)
+		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME")}
+		if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(want).Match(out) {
 			t.Errorf("got the error %v, want %s in\n%s", err, want, out)
 		}
 	}
