@@ -56,6 +56,8 @@ func TestUpgradeOfSandbox(t *testing.T) {
 	}
 	u := newReleasedCluster(t, func(o *devcluster.Options) { o.Sandbox = true })
 	storage{fleet{u.testCluster}}.replaceShared(t)
+	kubectl(t, "patch", "runtimeclass", translate.SandboxClass, "--type=merge", // the release's Nodes lack the label
+		`-p={"scheduling": {"nodeSelector": {"runtime.nomad-kubelet.io/nomad-sandbox": null}}}`)
 	ns := namespace(t, kube)
 	const script = "echo page >/tmp/index.html; httpd -p 127.0.0.1:8080 -h /tmp; until [ -e /tmp/end ]; do sleep 1; done"
 	old := await(t, kube, create(t, kube, ns, pod("old", script, sandboxed, restart(corev1.RestartPolicyAlways))), sandboxStart, "ready", ready)
