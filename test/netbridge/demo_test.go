@@ -31,6 +31,14 @@ func TestDemo(t *testing.T) {
 	netlab.RequireRoot(t, "nomad", "dockerd", "containerd", "kube-apiserver", "kubelet", "nomad-kubelet", "kubectl",
 		"kube-proxy", "coredns", "consul", "netbridge", "unshare", "runsc")
 	if os.Getenv(machineEnv) == "" {
+		// The namespace has no connection to Debian's package mirrors.
+		err := devcluster.Prerequisites(t.Context(), devcluster.Options{Dir: t.TempDir(), VMPods: true}, true, t.Output())
+		if err == nil {
+			_, err = devcluster.FetchVMPodKernel(t.Context(), harness.Cache)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 		runInNamespace(t)
 		return
 	}

@@ -15,25 +15,32 @@ import (
 // vmPodKernel returns the kernel of the demo VM, as a value of [vmpod.Flag]. With emulation, it boots in half the time
 // of a distribution's usual one, and a machine need not have any. programs is the directory of our programs.
 func (c *Cluster) vmPodKernel(ctx context.Context, programs string) (string, error) {
-	root, err := filepath.Abs(VMCache(c.opts.VMCacheDir) + "-kernel")
-	if err := errors.Join(err, os.MkdirAll(c.opts.VMCacheDir, 0o755)); err != nil {
-		return "", err
-	}
-	lock, err := filelock.Exclusive(ctx, filepath.Join(c.opts.VMCacheDir, "kernel.lock"))
+	root, err := FetchVMPodKernel(ctx, c.opts.VMCacheDir)
 	if err != nil {
 		return "", err
-	}
-	defer lock.Close()
-	if !exists(root) {
-		if err := unpackKernel(ctx, root); err != nil {
-			return "", err
-		}
 	}
 	kernel, err := vmPackages(root).only("boot/vmlinuz-*")
 	if err == nil {
 		_, err = vmparts.Find(kernel, programs)
 	}
 	return kernel, err
+}
+
+// FetchVMPodKernel downloads the kernel of VM pods, unless it is in the cache. It returns the directory with its files.
+func FetchVMPodKernel(ctx context.Context, cache string) (root string, err error) {
+	root, err = filepath.Abs(VMCache(cache) + "-kernel")
+	if err := errors.Join(err, os.MkdirAll(cache, 0o755)); err != nil {
+		return "", err
+	}
+	lock, err := filelock.Exclusive(ctx, filepath.Join(cache, "kernel.lock"))
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if exists(root) {
+		return root, nil
+	}
+	return root, unpackKernel(ctx, root)
 }
 
 // unpackKernel creates a directory with boot and lib/modules.
