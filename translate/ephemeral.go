@@ -128,7 +128,7 @@ func (b *builder) joinNamespaces(c *container, target, allocID string) {
 	case target != "":
 		c.config["pid_mode"] = "container:" + escapeHCL(assume.ContainerName(allocID, TaskName(target)))
 	}
-	if b.ownAddress() {
+	if b.ownAddress() && b.agentNamespaces() == "" {
 		c.config["network_mode"] = pause
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -30,7 +31,10 @@ func Layout(pod *corev1.Pod, node *NodeProfile) int {
 	// These settings of the docker driver need the real image and command in the job.
 	overridden := slices.ContainsFunc([]string{"image", "load", "auth", "force_pull", "entrypoint", "command", "args"},
 		func(key string) bool { return runtime.Config[key] != nil })
-	if runtime.Driver == DriverQemu || overridden || agentversion.Version(node.Agent).Lacks(agentversion.Inputs) {
+	switch agent := agentversion.Version(node.Agent); {
+	case whyNomadsNetwork(pod, node) == "" && (ownUsers(pod) || !agent.Lacks(agentversion.Namespaces)):
+		return layoutNamespaces
+	case runtime.Driver == DriverQemu || overridden || agent.Lacks(agentversion.Inputs):
 		return LayoutVersion
 	}
 	return LayoutInputs
@@ -61,6 +65,8 @@ type ContainerInputs struct {
 	First bool `json:",omitempty"`
 	// SharePID is true if the container joins the PID namespace of the pod's sandbox.
 	SharePID bool
+	// Namespaces are those that the agent creates for the pod.
+	Namespaces podns.Kind `json:",omitempty"`
 	// Init is true for an init container that is no sidecar.
 	Init bool `json:",omitempty"`
 	// Ephemeral is true for an ephemeral container that has not started.
@@ -85,7 +91,7 @@ func (b *builder) withInputs(c *container, translate func(*container)) {
 	if err := b.used.variables.err; err != nil {
 		in.Invalid, in.Program, in.SubPaths = err.Error(), &Program{}, nil
 	}
-	in.SharePID, in.Init = b.sharesPID(), c.init && !c.sidecar
+	in.SharePID, in.Init, in.Namespaces = b.sharesPID(), c.init && !c.sidecar, b.agentNamespaces()
 	in.ImageVolumes, in.First = b.imageVolumes(c), !in.Ephemeral && len(c.runtimeSpec.Rule.After) == 0
 	b.inputs = append(b.inputs, *in)
 }

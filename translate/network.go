@@ -27,13 +27,16 @@ func (b *builder) noNetwork() bool { return b.runtime.Driver == DriverMock }
 // network sets the group's network: mode, host ports, DNS and host name.
 func (b *builder) network() {
 	n := &api.NetworkResource{Mode: "host"}
-	if b.ownAddress() {
+	byNomad := b.ownAddress() && b.agentNamespaces() == ""
+	if byNomad {
 		n.Mode = string(cmp.Or(b.in.Node.Network, NetworkBridge))
+	}
+	if b.ownAddress() {
 		b.requireNetbridge()
 	}
 	b.hostPorts(n)
 	n.DNS = b.dns()
-	if b.runtime.Driver == DriverDocker && b.ownAddress() {
+	if b.runtime.Driver == DriverDocker && byNomad {
 		n.Hostname = b.hostname()
 	}
 	b.group.Networks = []*api.NetworkResource{n}

@@ -28,9 +28,7 @@ func (b *builder) checkPod() {
 			b.reject("spec."+f.field, "the Nomad client's namespace is not allowed: set virtualNodes[].hostAccess.%s", f.key)
 		}
 	}
-	if spec.HostUsers != nil && !*spec.HostUsers {
-		b.reject("spec.hostUsers", "user namespaces for pods are not supported on Nomad: remove hostUsers: false")
-	}
+	b.checkUsers()
 	b.checkSharedProcesses()
 	b.checkPodResources()
 	if len(spec.ResourceClaims) > 0 {

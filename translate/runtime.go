@@ -69,7 +69,9 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.ownKernel() {
+	if b.agentNamespaces() != "" {
+		versions = ">= " + strconv.Itoa(agentversion.Namespaces)
+	} else if b.ownKernel() {
 		versions = ">= " + strconv.Itoa(agentversion.PodKernels)
 	} else if b.machine != nil && b.vmKeepsAddress() {
 		versions = ">= " + strconv.Itoa(agentversion.KeptAddress)

@@ -84,6 +84,7 @@ func (b *builder) kubeletName(c *container) string {
 // container control over the client, unless the virtual node allows them.
 func (b *builder) security(c *container) {
 	b.user(c)
+	b.inUserNamespace(c)
 	if groups := b.groups(); len(groups) > 0 {
 		c.config["group_add"] = groups
 	}
@@ -99,9 +100,6 @@ func (b *builder) security(c *container) {
 		}
 		if s.AllowPrivilegeEscalation != nil && !*s.AllowPrivilegeEscalation {
 			opts = append(opts, "no-new-privileges")
-		}
-		if nonDefault(s.ProcMount, corev1.DefaultProcMount) {
-			b.reject(c.path+".securityContext.procMount", "%s is not supported on Nomad: use Default", *s.ProcMount)
 		}
 		if asksForWindows(s.WindowsOptions) {
 			b.reject(c.path+".securityContext.windowsOptions", "Windows containers are not supported")
@@ -270,7 +268,10 @@ func (b *builder) namespaces(c *container) {
 	if spec.HostIPC {
 		c.config["ipc_mode"] = "host"
 	}
-	if !b.ownAddress() {
+	if c.runtimeSpec.Namespaces = b.agentNamespaces(); c.runtimeSpec.Namespaces != "" {
+		// Not host: a runtime that ignores the instruction must not leave the pod in the client's network.
+		c.config["network_mode"], c.config["hostname"] = "none", b.hostname()
+	} else if !b.ownAddress() {
 		c.config["network_mode"] = "host"
 	}
 	if s := spec.SecurityContext; s != nil && len(s.Sysctls) > 0 && !b.ownKernel() {

@@ -148,6 +148,10 @@ func (a *Agent) collectAddresses(ctx context.Context) {
 		for _, alloc := range allocs {
 			live[alloc.ID] = !alloc.ClientTerminalStatus()
 		}
+		ended := func(allocation string) bool { runs, listed := live[allocation]; return listed && !runs }
+		if err := removeAbandoned(a.store, ended); err != nil {
+			a.Log.Error("removing the namespaces of ended pods failed", "error", err)
+		}
 		var released []netip.Addr
 		if err = a.addHidden(ctx, live); err == nil {
 			released, err = c.Collect(live)

@@ -52,6 +52,9 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 		case !errors.Is(err, os.ErrNotExist):
 			return done, errors.Join(metaErr, fmt.Errorf("delete CNI configuration: %w", err))
 		}
+		if err := removeIdle(filepath.Join(c.StateDir, storeDir)); err != nil {
+			return done, errors.Join(metaErr, fmt.Errorf("remove the namespaces of ended pods: %w", err))
+		}
 		deleted, err := bridge.Remove(c.CNI.Bridge)
 		if err != nil {
 			return done, errors.Join(metaErr, err)

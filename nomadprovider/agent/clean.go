@@ -91,6 +91,7 @@ func (a *Agent) forget(allocation string) {
 	}
 	a.mounts.Forget(allocation)
 	a.runs.removeRules(allocation)
+	a.runs.sandboxes.remove(allocation)
 	a.runs.forget(allocation)
 	a.writing.Delete(allocation)
 	if err := os.RemoveAll(a.runs.reservationFile(allocation)); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
@@ -195,7 +196,9 @@ func (m *diskMeter) container(ctx context.Context, name string) (device uint64) 
 		m.tree(ctx, fmt.Sprintf("/proc/%d/cwd", shim))
 	}
 	if layer := writableLayer(c, shim); exists(layer) {
-		device = m.tree(ctx, layer)
+		if device = m.tree(ctx, layer); exists(podns.Layer(layer)) {
+			m.tree(ctx, podns.Layer(layer))
+		}
 	} else {
 		m.askForLayer(ctx, c.ID, device)
 	}

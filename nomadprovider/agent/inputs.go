@@ -58,6 +58,10 @@ func (r *runs) resumeInputs() {
 			if _, err := r.addInputs(filepath.Base(owner)); err != nil {
 				r.Log.Warn("reading container inputs failed", "allocation", filepath.Base(owner), "error", err)
 			}
+			if allocation := filepath.Base(owner); r.sandboxes.Has(allocation) {
+				r.sandboxes.changed(allocation)
+				r.sandboxes.removeIfEnded(allocation)
+			}
 		}
 	}
 }
@@ -74,9 +78,11 @@ func (r *runs) addInputs(allocation string) (idle map[*imageState]inputs.Contain
 			r.containers[name] = &podContainer{}
 		}
 		c := r.containers[name]
+		c.namespaces = in.Namespaces
 		if c.Log, c.ephemeral, c.image.used = in.Log, in.Ephemeral, true; !c.Running() {
 			idle[&c.image] = in
 		}
+		r.sandboxes.readyLocked(allocation, c)
 	}
 	return idle, err
 }

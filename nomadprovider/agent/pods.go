@@ -19,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/probes"
@@ -142,9 +143,10 @@ func (a *Agent) network(ctx context.Context, p pod) (*netdial.Namespace, error) 
 	if p.host {
 		return nil, nil
 	}
-	own := filepath.Join(assume.NetworkNamespaces, p.allocation)
-	if _, err := os.Stat(own); err == nil {
-		return netdial.Open(own)
+	for _, own := range []string{podns.Of(p.allocation).Namespace("net"), filepath.Join(assume.NetworkNamespaces, p.allocation)} {
+		if _, err := os.Stat(own); err == nil {
+			return netdial.Open(own)
+		}
 	}
 	c, err := a.Docker.ContainerInspect(ctx, assume.SandboxName(p.allocation), client.ContainerInspectOptions{})
 	if errdefs.IsNotFound(err) || err == nil && (c.Container.State == nil || c.Container.State.Pid == 0) {

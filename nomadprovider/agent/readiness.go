@@ -8,6 +8,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podsandbox"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 )
 
@@ -19,7 +20,9 @@ func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
 	var sent *readiness.Report
 	var worked time.Time
+	users := podsandbox.UsersCheck{Docker: a.Docker, Allocations: a.Allocations}
 	for pause := time.Duration(0); timeutil.Sleep(r.Context(), pause); pause = time.Second {
+		now.Users = users.Verdict(r.Context())
 		now.Network = readiness.AskNetwork(r.Context(), r.URL.Query().Get(readiness.ClientParam))
 		if now.Network != nil && now.Network.Cause == "" {
 			worked = time.Now()

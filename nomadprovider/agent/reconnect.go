@@ -209,11 +209,17 @@ func (r *runs) runsOf(allocation string) map[string]podruns.Run {
 
 // removeRules deletes the firewall rules that Nomad leaves behind if an allocation has lost its first sandbox.
 func (r *runs) removeRules(allocation string) {
+	r.mu.Lock()
+	own := false
+	for name, c := range r.containers {
+		own = own || c.namespaces != "" && podruns.Allocation(name) == allocation
+	}
+	r.mu.Unlock()
 	lost := r.Dir.Sandbox(allocation).ID != ""
 	for _, run := range r.runsOf(allocation) { // Docker signals the containers when it stops, or starts after a crash
 		lost = lost || run.Disconnected || run.Last() != nil && run.Last().Interrupted
 	}
-	if !lost {
+	if !lost || own {
 		return
 	}
 	if err := reconnect.RemoveRules(allocation); err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagepull"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/imagevolume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -45,6 +46,8 @@ type runs struct {
 	Lifecycle *lifecycle.Manager
 
 	ctx context.Context // ends with the agent
+	// sandboxes has the namespaces of the pods without a pause container.
+	sandboxes *sandboxes
 	// logs is nil before [runs.begin].
 	logs *logfiles.Keeper
 	// codesMu is held while the exit codes of a container change.
@@ -88,16 +91,20 @@ type podContainer struct {
 	image     imageState
 	// connectedFor is the WaitingID for which the agent has looked at the sandbox.
 	connectedFor string
+	// namespaces is from the inputs.
+	namespaces podns.Kind
 }
 
 func newRuns(dir podruns.Dir, allocations string, docker client.APIClient, log hclog.Logger) *runs {
-	return &runs{
+	r := &runs{
 		Dir: dir, Allocations: allocations, Docker: docker, Images: &imagepull.Puller{Docker: docker}, Log: log,
 		stops: map[string]*time.Timer{}, deadlines: map[string]podtime.Deadline{}, lostMounts: map[string]string{},
 		loaded: make(chan struct{}), ctx: context.Background(), connecting: map[string]bool{},
 		resizes: map[string]*time.Timer{}, Volumes: newImageVolumes(allocations, docker), awaited: map[string]bool{},
 		containers: map[string]*podContainer{}, changed: make(chan struct{}), subscribers: map[*subscriber]bool{},
 	}
+	r.sandboxes = newSandboxes(r)
+	return r
 }
 
 // begin creates r.Lifecycle, watches r.Dir, and reads the record files of all containers. The returned function
@@ -217,6 +224,7 @@ func (r *runs) read(ctx context.Context, name string) {
 	}
 	r.followInputs(name, run)
 	r.allowStarts(ctx, podruns.Allocation(name))
+	r.sandboxes.removeIfEnded(podruns.Allocation(name))
 }
 
 // stopSignal asks Docker for the stop signal of a container. It returns "" for a VM, or if Docker does not answer.

@@ -105,6 +105,7 @@ func (r *runs) changesSince(sent map[string]int) (out []agentapi.Change, changed
 			sent[name] = c.version
 			run := c.Run
 			run.LostMount = r.lostMounts[podruns.Allocation(name)]
+			run.PodAddress = r.sandboxes.Address(podruns.Allocation(name))
 			run.Expiry = r.deadlines[podruns.Allocation(name)].Stop
 			if run.BusyClaim != "" && run.NextStart.Problem == "" {
 				run.NextStart.Problem, run.NextStart.Message = refusalProblem(run.BusyClaim), run.BusyClaim

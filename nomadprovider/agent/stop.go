@@ -26,6 +26,7 @@ func (r *runs) serveStop(w http.ResponseWriter, q *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+	r.sandboxes.removeIfEnded(p.allocation)
 	if q.URL.Query().Get(agentapi.StartsOnlyParam) != "true" {
 		r.beginGrace(p.allocation, grace)
 	}

@@ -147,6 +147,8 @@ type Run struct {
 	ResizeError string `json:"resizeError,omitempty"`
 	// LostMount says which mount of the pod has died. It is usually empty.
 	LostMount string `json:"lostMount,omitempty"`
+	// PodAddress is the address of a pod without a pause container, as long as the agent holds it.
+	PodAddress string `json:"podAddress,omitempty"`
 	// Expiry is when the pod's activeDeadlineSeconds expires, by the Nomad client's clock. Older agents omit it.
 	Expiry time.Time `json:"expiry,omitzero"`
 	// Files is the stamp of the pod's files. It is zero if the last write has failed, or was before the agent's start.

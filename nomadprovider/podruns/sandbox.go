@@ -1,7 +1,7 @@
 package podruns
 
-// Sandbox describes a pause container that Docker has started again, and that the agent connects. It is zero for the
-// one that Nomad has connected.
+// Sandbox describes a pause container that Docker has started again, and that the agent connects, or the namespaces
+// that the agent has made for a pod without one. It is zero for the one that Nomad has connected.
 type Sandbox struct {
 	// ID differs for each start of the pause container.
 	ID string `json:"id"`

@@ -17,6 +17,8 @@ import (
 type metadata struct {
 	// Address is the pod's IP address.
 	Address string `json:"address,omitempty"`
+	// RootID is the client's ID of the pod's root. It is 0 without a user namespace.
+	RootID int `json:"rootID,omitempty"`
 	// Name identifies the container's record of starts and exits (package podruns). It is empty if there is no record.
 	Name string `json:"name,omitempty"`
 	// Sleeper is true if the container runs the sleeper process instead of its real program.

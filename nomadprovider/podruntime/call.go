@@ -154,19 +154,6 @@ func (c *call) execNext() error {
 	return syscall.Exec(path, append([]string{path}, args...), os.Environ())
 }
 
-// find returns the path of a program. It also searches directories that may be missing in Docker's PATH.
-func find(program string) (string, error) {
-	if path, err := exec.LookPath(program); err == nil {
-		return path, nil
-	}
-	for _, dir := range []string{"/usr/local/sbin", "/usr/sbin", "/usr/local/bin", "/usr/bin"} {
-		if path, err := exec.LookPath(filepath.Join(dir, program)); err == nil {
-			return path, nil
-		}
-	}
-	return "", errors.New(program + " is not installed")
-}
-
 // report writes an error to the log. containerd's shim, which calls this program, returns the last error in the log to
 // Docker.
 func (c *call) report(err error) error {

@@ -183,7 +183,7 @@ type draft struct {
 // createProgram creates a container with its own program, or with the replacement that reports runc's error.
 func (c *call) createProgram(d draft) error {
 	spec, process, mounts, want, meta, logs := d.spec, d.process, d.mounts, d.want, d.meta, d.logs
-	pod, err := findPod(spec)
+	pod, err := podOf(spec, meta.Name, want)
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (c *call) createProgram(d draft) error {
 	if err := c.lockClaims(want, process, mounts); err != nil {
 		return err
 	}
-	meta.Address = pod.address
+	meta.Address, meta.RootID = pod.address, pod.rootID
 	root := c.rootOf(spec)
 	if err := errors.Join(edit(process, want, pod.address, true), setGroups(process, want, root.Path)); err != nil {
 		return err
@@ -236,6 +236,7 @@ func (c *call) createProgram(d draft) error {
 	}
 	if err := errors.Join(
 		spec.set("process", process), spec.set("mounts", mounts), join(spec, "ipc", pod.ipcNamespace()),
+		pod.joinPinned(spec),
 	); err != nil {
 		return err
 	}
@@ -294,7 +295,8 @@ func (c *call) mounts(
 			continue
 		case m.Destination == devShm && pod.ipc:
 			at := filepath.Join(c.bundle, shmDir)
-			if err := pod.mount(at, func() (int, error) { return openMemory(unix.AT_FDCWD, devShm) }); err != nil {
+			open := func(root string) (int, error) { return openMemory(unix.AT_FDCWD, filepath.Join(root, devShm)) }
+			if err := pod.mount(at, open); err != nil {
 				return nil, fmt.Errorf("share %s with the pod: %w", devShm, err)
 			}
 			m = bind(at, devShm, false)

@@ -55,7 +55,9 @@ func (c *call) writeHelper(spec, process object, files []mount, memory, processe
 	if err := errors.Join(spec.get("linux", &linux), linux.get("namespaces", &old)); err != nil {
 		return err
 	}
-	namespaces := append(slices.DeleteFunc(old, func(n namespace) bool { return n.Type != "user" && n.Type != "cgroup" }),
+	remapped := linux["uidMappings"] != nil // the pod's own user namespace could not reach the helper's root
+	keeps := func(n namespace) bool { return n.Type == "user" && remapped || n.Type == "cgroup" }
+	namespaces := append(slices.DeleteFunc(old, func(n namespace) bool { return !keeps(n) }),
 		[]namespace{{Type: "mount"}, {Type: "pid"}, {Type: "network"}, {Type: "ipc"}, {Type: "uts"}}...)
 	spec.keep("ociVersion")
 	linux.keep("cgroupsPath", "resources", "seccomp", "maskedPaths", "readonlyPaths", "mountLabel", "uidMappings",

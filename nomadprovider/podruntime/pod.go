@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -19,7 +20,11 @@ import (
 // called the sandbox. A pod in the client's network has no sandbox.
 type pod struct {
 	// proc is the /proc/PID directory of the sandbox. It is empty if the pod uses the client's network.
-	proc    string
+	proc string
+	// pinned is true if the pod has no pause container. proc is then a podns.Dir, which has the same layout.
+	pinned bool
+	// rootID is the client's ID of the pod's root. It is 0 without a user namespace.
+	rootID  int
 	address string
 	// ipc is true if the container shares the IPC namespace of the pod's sandbox container.
 	ipc bool
@@ -105,15 +110,18 @@ const devShm = "/dev/shm"
 const shmDir = "shm"
 
 // mount mounts a directory of the pod's sandbox at the given path. The openSource callback runs in the sandbox's mount
-// namespace, and must open the source directory.
-func (p *pod) mount(at string, openSource func() (dir int, err error)) error {
+// namespace, and must open the source directory, below the given root.
+func (p *pod) mount(at string, openSource func(root string) (dir int, err error)) error {
 	dir, err := os.Getwd() // entering a mount namespace changes the working directory
 	if err != nil {
 		return err
 	}
-	tree := -1
-	err = within(filepath.Join(p.proc, "ns/mnt"), "mnt", unix.CLONE_NEWNS, func() error {
-		found, err := openSource()
+	tree, holder, root := -1, p.proc, "/"
+	if p.pinned { // this process has left the client's namespace, but the shim has not
+		holder, root = "/proc/"+strconv.Itoa(os.Getppid()), filepath.Join(p.proc, "root")
+	}
+	err = within(filepath.Join(holder, "ns/mnt"), "mnt", unix.CLONE_NEWNS, func() error {
+		found, err := openSource(root)
 		if err != nil {
 			return err
 		}

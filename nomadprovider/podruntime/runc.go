@@ -2,11 +2,13 @@ package podruntime
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/runcpath"
 )
 
 // inRunc is the [isolation] of a container that uses the client's kernel.
@@ -19,7 +21,7 @@ const (
 )
 
 func (c inRunc) underlying() (path string, args []string, err error) {
-	path, err = find(c.next)
+	path, err = runcpath.Find(c.next)
 	return path, c.args, err
 }
 
@@ -30,7 +32,9 @@ func (c inRunc) holdClaims(h *claimlock.Holder) (releasable bool) {
 
 func (c inRunc) describe(m *metadata) { m.OOMCounter = c.oomCounter() }
 
-func (c inRunc) execute(process object, _ metadata) error { return c.passInMemory(process) }
+func (c inRunc) execute(process object, m metadata) error {
+	return errors.Join(giveStreams(m.RootID), c.passInMemory(process))
+}
 
 func (c inRunc) ended(m metadata) (oomKilled bool, err error) { return c.oomKilled(m.OOMCounter), nil }
 
@@ -44,7 +48,10 @@ func (c inRunc) prepare(d draft, pod *pod) error {
 	return nil
 }
 
-func (c inRunc) enclose(d draft, _ *pod) error {
+func (c inRunc) enclose(d draft, pod *pod) error {
+	if err := c.joinUsers(d, pod); err != nil {
+		return err
+	}
 	return d.host.setScopeProperties(d.spec, d.mounts, c.hasOOMPolicy)
 }
 

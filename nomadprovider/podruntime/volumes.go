@@ -87,7 +87,7 @@ func (c *call) volumes(mounts []mount, want *runtimespec.Container, pod *pod, al
 				continue
 			}
 			at = filepath.Join(c.bundle, "memory-"+strconv.Itoa(len(mounts)))
-			err = pod.mount(at, func() (int, error) { return memoryVolume(v) })
+			err = pod.mount(at, func(root string) (int, error) { return memoryVolume(root, v) })
 		default:
 			err = fmt.Errorf("unknown kind %q", v.Kind)
 		}
@@ -202,11 +202,11 @@ func shareWithGroup(path string, gid int64, allocation string) error {
 //
 // The sandbox's files are not trusted: containers that share the pod's process namespace can change them. So
 // memoryVolume follows no symbolic links, and checks that the volume is a tmpfs.
-func memoryVolume(m runtimespec.Volume) (int, error) {
-	if err := os.Mkdir(memoryDir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
+func memoryVolume(root string, m runtimespec.Volume) (int, error) {
+	if err := os.Mkdir(filepath.Join(root, memoryDir), 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return -1, err
 	}
-	dir, err := openDir(unix.AT_FDCWD, memoryDir)
+	dir, err := openDir(unix.AT_FDCWD, filepath.Join(root, memoryDir))
 	if err != nil {
 		return -1, err
 	}
@@ -217,8 +217,9 @@ func memoryVolume(m runtimespec.Volume) (int, error) {
 	if err := unix.Mkdirat(dir, m.Name, 0o755); err != nil && !errors.Is(err, unix.EEXIST) {
 		return -1, err
 	}
-	if fd, err := openMemory(dir, m.Name); err == nil {
-		return fd, nil
+	var parent, own unix.Stat_t // in a podns.Dir, the mount point is in memory, too
+	if unix.Fstat(dir, &parent) == nil && unix.Fstatat(dir, m.Name, &own, unix.AT_SYMLINK_NOFOLLOW) == nil && parent.Dev != own.Dev {
+		return openMemory(dir, m.Name)
 	}
 	at, err := openDir(dir, m.Name)
 	if err != nil {

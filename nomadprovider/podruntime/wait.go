@@ -70,8 +70,10 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	}
 	agentDecides := run.Rebooted || run.Disconnected || podruns.System.Sandbox(podruns.Allocation(name)).Connecting ||
 		first && len(want.Rule.After) > 0 || !first && len(want.Rule.Final) > 0
-	lacksVolumes := func() bool { return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) }
-	agentDecides = agentDecides || lacksVolumes()
+	unprepared := func() bool {
+		return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) || !hasNamespaces(name, want)
+	}
+	agentDecides = agentDecides || unprepared()
 	patience := maxWait
 	if want.Inputs {
 		agentDecides = agentDecides || !in.Ready(run.ID)
@@ -95,7 +97,7 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 		}
 	}
 	time.Sleep(time.Until(run.Next))
-	if lacksVolumes() {
+	if unprepared() {
 		return permission{at: time.Now()}, nil // the next attempt asks the agent
 	}
 	if p.start = !podruns.System.StartsBlocked(name); !p.start || !want.Inputs {

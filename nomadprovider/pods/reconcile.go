@@ -231,6 +231,11 @@ func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
 	if len(liveAll(p.entry)) == 0 {
 		// An nfs volume in the pod's own spec has no reservation that asks for this.
 		c.claims.Mounts.Unmounted(p.pod.UID, p.entry)
+		if p.containers.HeldAddress() != "" { // the agent cannot see that Nomad has ended the allocation
+			if err := c.agents.BlockStarts(ctx, p.agentPod()); err != nil { // AgentConnected requeues the pod
+				c.Log.Debug("releasing a pod's address failed", "allocation", p.alloc.ID, "error", err)
+			}
+		}
 	}
 	return c.stopJob(ctx, p.entry.Job)
 }

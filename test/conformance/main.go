@@ -103,7 +103,7 @@ func (w workspace) selection(f flags) (selection, error) {
 		return storageSelection(f)
 	}
 	s := selection{focus: f.focus, skip: f.skip, procs: f.procs, policies: f.sig == netpolSIG}
-	s.network = s.policies || f.sig == networkSIG
+	s.network = s.policies || f.sig == networkSIG || f.sig == usersSIG || f.sig == "node" && !f.short
 	switch {
 	case f.short:
 		specs, err := shortSpecs(filepath.Join(w.root, "test", "conformance", "short.txt"))
@@ -118,6 +118,8 @@ func (w workspace) selection(f flags) (selection, error) {
 		}
 	case s.policies && f.focus == "" && f.skip == "":
 		s.keepAs, s.focus, s.skip = "NetworkPolicy", netpolFocus, netpolSkip
+	case f.sig == usersSIG && f.focus == "" && f.skip == "":
+		s.keepAs, s.focus, s.skip = "user namespaces", usersFocus, defaultSkip
 	case f.focus == "" && f.skip == "":
 		s.keepAs, s.skip = "sig-"+f.sig, defaultSkip
 	}

@@ -30,6 +30,9 @@ type selection struct {
 // networkSIG is the special interest group whose specs need the pod network.
 const networkSIG = "network"
 
+// usersSIG selects the specs of hostUsers and procMount.
+const usersSIG, usersFocus = "userns", `\[sig-node\].*(HostUsers|ProcMount|User Namespaces)`
+
 // The default selections.
 const (
 	defaultSkip = `Serial|Slow|Disruptive`

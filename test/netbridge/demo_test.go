@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
@@ -45,6 +47,8 @@ func TestDemo(t *testing.T) {
 	here := netlab.Current(t, "machine")
 	here.Run("ip link set lo up")
 	others := strings.Fields(here.Run("ip netns list")) // the whole machine shares these names
+	programs := t.TempDir()                             // for [testUserNamespaces]
+	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
 	c, kube := startDemo(t)
 	kubectl(t, c, "apply", "-f", "../../examples/pod-network")
 	inCluster, onNomad := waitReadyPod(t, kube, "in-cluster"), waitReadyPod(t, kube, "on-nomad")
@@ -82,6 +86,8 @@ func TestDemo(t *testing.T) {
 	imports.Go(func() { t.Run("Nomad's services", func(t *testing.T) { newImports(t, c, kube, config.Nomad{}).run() }) })
 	t.Run("outside traffic", func(t *testing.T) { testOutsideTraffic(t, c, here, inCluster, onNomad) })
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
+	t.Run("namespaces", func(t *testing.T) { testNamespaces(t, c) })
+	t.Run("user namespaces", func(t *testing.T) { testUserNamespaces(t, c, programs) })
 	t.Run("VM pod", func(t *testing.T) { testVMPod(t, c) })
 	t.Run("sandbox", func(t *testing.T) { testSandbox(t, c) })
 	t.Run("sandbox and its client", func(t *testing.T) { testEgressOfSandbox(t, c) })
@@ -111,8 +117,12 @@ func TestDemo(t *testing.T) {
 	calls(onNomad, inCluster, "in-cluster")
 	recovers()
 	t.Run("restart of Docker", func(t *testing.T) { testDockerRestart(t, c) })
+	allocation := policyScene{T: t, c: c}.allocation("users")
 	if err := c.Down(context.Background()); err != nil {
 		t.Fatal(err)
+	}
+	if left, _ := filepath.Glob(string(podns.Of(allocation))); len(left) > 0 {
+		t.Errorf("the namespaces of a pod were not removed: %s", left)
 	}
 	for what, line := range map[string]string{
 		"devices": "ip -br link show", "routes": "ip route show", "tables": "nft list tables",

@@ -39,22 +39,42 @@ func (s policyScene) policy(name, spec string) {
 	s.apply("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: " + name + "}\nspec: " + spec)
 }
 
-// pod starts a pod that runs a command first.
+// pod starts a pod that runs a command first. If its name begins with "paused", it has a pause container.
 func (s policyScene) pod(name, node, first string) {
+	s.createPod(name, node, first)
+	s.awaitPod(name)
+}
+
+func (s policyScene) createPod(name, node, first string) {
 	s.apply(fmt.Sprintf(`
 apiVersion: v1
 kind: Pod
 metadata: {name: %s, labels: {name: %[1]s}}
 spec:
   nodeName: %s
+  shareProcessNamespace: %t
   containers:
     - name: c
       image: busybox:1.36
       command: [sh, -c, '%s; httpd -p 81; exec httpd -f -p 80']
       ports: [{name: web, containerPort: 80}]
-      readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 1}`, name, node, first))
+      readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 1}`, name, node, strings.HasPrefix(name, "paused"), first))
+}
+
+func (s policyScene) awaitPod(name string) {
 	kubectl(s.T, s.c, "wait", "pod", name, "--for=condition=Ready", "--timeout=60s")
 	s.ip[name] = tryKubectl(s.c, "get", "pod", name, "-o=jsonpath={.status.podIP}")
+}
+
+func (s policyScene) get(pod, jsonPath string) string {
+	return tryKubectl(s.c, "get", "pod", pod, "-o=jsonpath="+jsonPath)
+}
+
+func (s policyScene) awaitEvent(pod, text string) {
+	s.Helper()
+	eventually(s.T, "event "+text+" of "+pod, 90*time.Second, func() bool {
+		return strings.Contains(tryKubectl(s.c, "events", "--for=pod/"+pod), text)
+	})
 }
 
 // connect returns a command that prints yes or no. It sends only one SYN.
@@ -128,13 +148,21 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 	}
 	must(c.Signal(devcluster.APIServer, syscall.SIGCONT))
 
-	// Without the agent, the policies stay in force, and new pods cannot connect.
+	// Without the agent, the policies stay in force. New pods wait, or cannot connect if Nomad makes their network.
 	pretendReady(t, c)
 	must(c.Stop(t.Context(), devcluster.Netbridge))
 	s.expect("other db 80 no", "friend db 80 yes", "friend other 80 yes", "home other 80 yes")
-	s.expectFirst("late", "other", "no")
+	s.createPod("late", devcluster.VirtualNode, s.connect("other", "80"))
+	s.expectFirst("paused", "other", "no")
+	s.awaitEvent("late", "NetworkNotReady")
+	if state := s.get("late", "{..waiting.reason} {.status.podIP}"); !strings.HasPrefix(state, "ContainerCreating 10.77.") {
+		t.Errorf("a pod whose policies do not hold: got %q, want it to wait with an address", state)
+	}
 	must(c.Start(t.Context(), devcluster.Netbridge))
-	s.expect(append(usual, "late other 80 yes")...)
+	if s.awaitPod("late"); tryKubectl(c, "logs", "late") != "yes" {
+		t.Error("the first connection of the pod that has waited has failed")
+	}
+	s.expect(append(usual, "paused other 80 yes")...)
 
 	if out := tryKubectl(c, "get", "events"); strings.Contains(out, "NetworkPolicyNotEnforced") {
 		t.Errorf("got a wrong warning:\n%s", out)

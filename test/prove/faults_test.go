@@ -55,6 +55,7 @@ var faults = map[string]fault{
 		return os.Remove(v.machine.Path("/var/lib/cni/results/nomad-" + v.ID + "-eth0"))
 	}},
 	"network namespace": {want: "in the namespace", job: func(_ *api.Job, g *api.TaskGroup) { g.Networks = nil }},
+	"network none":      {want: "eth0", job: setConfig("network_mode", "host")},
 	"plugin processes": {want: `got ["executor"]`, job: func(_ *api.Job, g *api.TaskGroup) {
 		g.Tasks[0].LogConfig.Disabled = new(true)
 	}},

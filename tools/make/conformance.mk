@@ -1,6 +1,7 @@
 # The conformance suite
 
-# Run the specs of this SIG, for example node for [sig-node]. netpol selects the specs of NetworkPolicies.
+# Run the specs of this SIG, for example node for [sig-node]. netpol selects the specs of NetworkPolicies, and userns
+# those of user namespaces.
 SIG ?= node
 # Run them on a virtual node (virtual), on a real kubelet for comparison (kubelet), or on both.
 NODE ?= both
@@ -9,14 +10,14 @@ PROCS ?= 6
 # FOCUS and SKIP are regular expressions of specs. They replace the default selection.
 CONFORMANCE = $(GO) run ./test/conformance -sig=$(SIG) -node=$(NODE) -procs=$(PROCS) \
 	$(if $(FOCUS),-focus='$(FOCUS)') $(if $(SKIP),-skip='$(SKIP)')
-CONFORMANCE_BINS = programs suite $(if $(filter network netpol,$(SIG)),network-programs)
+CONFORMANCE_BINS = programs suite $(if $(filter node network netpol userns,$(SIG)),network-programs)
 
 .PHONY: conformance
 conformance: $(CONFORMANCE_BINS) ## Run the conformance suite [SIG=node FOCUS= SKIP= NODE=virtual|kubelet PROCS=6]
 	$(CONFORMANCE)
 
 .PHONY: conformance-serial
-conformance-serial: programs suite ## Run its serial, slow and disruptive specs
+conformance-serial: $(CONFORMANCE_BINS) ## Run its serial, slow and disruptive specs
 	$(CONFORMANCE) -serial
 
 .PHONY: conformance-short

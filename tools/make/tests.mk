@@ -265,5 +265,6 @@ test-netbridge: programs network-programs packages bin/runsc bin/flanneld ## Run
 
 .PHONY: test-netbridge-short netbridge-alone
 test-netbridge-short: ## Run only the main tests of the pod network
+test-netbridge test-netbridge-short: bin/docker-29/runc
 test-netbridge-short netbridge-alone: programs network-programs bin/runsc
 	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(call lanes,netbridge,$@)

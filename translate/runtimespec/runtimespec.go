@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 )
 
 // Runtime is the name of the runtime in the Docker engine and in jobs.
@@ -114,6 +115,10 @@ type Container struct {
 	Mounts bool `json:"mounts,omitempty"`
 	// Offline is true if the container's own kernel gets only a loopback device.
 	Offline bool `json:"offline,omitempty"`
+	// Namespaces are those that the agent creates for the pod. The container waits for them.
+	Namespaces podns.Kind `json:"namespaces,omitempty"`
+	// UnmaskedProc is true for procMount Unmasked. It has an effect only in a user namespace.
+	UnmaskedProc bool `json:"unmaskedProc,omitempty"`
 	// Kernel is set if the pod has one kernel for all its containers.
 	Kernel *podkernel.Spec `json:"kernel,omitempty"`
 }

@@ -35,6 +35,7 @@ func (c *Cluster) Down(ctx context.Context) error {
 			errs = append(errs, err)
 		}
 	}
+	allocations := c.Allocations()
 	try(c.stopComponent(ctx, Kubelet))
 	try(c.stopComponent(ctx, NomadKubelet))
 	if c.opts.Clients > 0 {
@@ -64,6 +65,9 @@ func (c *Cluster) Down(ctx context.Context) error {
 	}
 	try(c.clearPodNetwork(ctx))
 	try(c.clearMounts())
+	if c.ownNomad() {
+		c.clearSandboxes(allocations)
+	}
 	try(c.clearOnPremNode())
 	if c.ownNomad() {
 		c.clearShared()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podfs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
@@ -193,6 +194,22 @@ func (c *Cluster) clearMounts() error {
 		c.printf("  removed %d mounts", n)
 	}
 	return nil
+}
+
+// clearSandboxes removes the namespaces and the ranges of IDs that the stopped agent has made for some allocations.
+func (c *Cluster) clearSandboxes(allocations []string) {
+	for _, id := range allocations {
+		_ = podns.Of(id).Remove() // it is in memory
+	}
+	links, _ := filepath.Glob(filepath.Join(podns.Ranges, "*"))
+	for _, link := range links {
+		if owner, _ := os.Readlink(link); within(owner, c.nomadDir()) {
+			os.Remove(link)
+		}
+	}
+	if len(otherClusters(c.opts.Dir)) == 0 && os.Remove(podns.Ranges) == nil { // only empty directories
+		os.Remove(filepath.Dir(podns.Ranges))
+	}
 }
 
 // clearShared removes the machine-wide mounts and cgroups of Nomad and Docker. It does nothing while another cluster

@@ -20,6 +20,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -228,7 +229,7 @@ func (c *Cluster) restoreUserNomad(ctx context.Context) error {
 	remove := map[string]*string{
 		translate.AgentMeta: nil, translate.AcceleratorMeta: nil, podmount.Meta: nil,
 		string(readiness.Agent): nil, string(readiness.Runtime): nil, string(readiness.Sandbox): nil,
-		string(readiness.VMPod): nil,
+		string(readiness.VMPod): nil, podns.UsersMeta: nil,
 	}
 	for _, n := range clients {
 		_, err := nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: n.ID, Meta: remove}, nil)

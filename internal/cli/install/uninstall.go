@@ -25,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -264,7 +265,7 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 			func() error {
 				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta,
 					autoscale.ScaledMeta, string(readiness.Agent), string(readiness.Runtime), string(readiness.Sandbox),
-					string(readiness.VMPod),
+					string(readiness.VMPod), podns.UsersMeta,
 					string(readiness.Network), readiness.IDMeta, readiness.NamespacesPrefix+cluster)
 			})
 	}

@@ -28,6 +28,11 @@ func AwaitPodNetwork(ctx context.Context, dir, address string) error {
 	if err != nil || invalid != nil || network.Name != netbridge {
 		return nil
 	}
+	return AwaitRules(ctx, dir, ip)
+}
+
+// AwaitRules is [AwaitPodNetwork] for an address that is known to be in the pod network.
+func AwaitRules(ctx context.Context, dir string, ip netip.Addr) error {
 	proxies, _ := filepath.Glob(filepath.Join(filepath.Dir(dir), "*", kubeProxy)) // the pattern is valid
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

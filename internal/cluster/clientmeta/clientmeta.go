@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -63,6 +64,7 @@ func Of(c nomadclients.ClientInfo, r *readiness.Report, n PodNetwork, jobs Failu
 	meta := map[string]string{string(readiness.Agent): ""}
 	relayed := r != nil && c.Meta[readiness.RelayedMeta] != ""
 	r = cmp.Or(r, &readiness.Report{})
+	meta[podns.UsersMeta] = line(r.Users)
 	switch runtimes := r.Runtimes; {
 	case runtimes.Changed == "":
 		meta[string(readiness.Runtime)], meta[string(readiness.Sandbox)] = line(runtimes.Runtime), line(runtimes.Sandbox)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -165,7 +166,8 @@ func suits(c nomadclients.ClientInfo, job *api.Job) bool {
 			return false
 		}
 		key := strings.TrimSuffix(strings.TrimPrefix(k.LTarget, "${meta."), "}")
-		if strings.HasPrefix(key, readiness.ProblemPrefix) && c.Meta[key] != "" {
+		if strings.HasPrefix(key, readiness.ProblemPrefix) && c.Meta[key] != "" ||
+			key == podns.UsersMeta && c.Meta[key] != podns.UsersReady {
 			return false
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 )
 
@@ -42,6 +43,9 @@ func abilities(c nomadclients.ClientInfo) []string {
 		return nil
 	}
 	all := slices.Concat(c.Drivers, strings.Split(c.Meta[podmount.Meta], ","), []string{c.Status, c.Agent})
+	if c.Meta[podns.UsersMeta] == podns.UsersReady {
+		all = append(all, podns.UsersMeta)
+	}
 	for _, p := range []readiness.Problem{readiness.Agent, readiness.Runtime, readiness.Sandbox, readiness.VMPod, readiness.Network} {
 		if p.In(c.Meta) == "" {
 			all = append(all, string(p))

@@ -1,6 +1,7 @@
 package podview
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
@@ -56,9 +57,20 @@ func (k *Container) repeats() bool {
 		!k.nomad.FinishedAt.IsZero() && k.Run.Started.After(k.nomad.FinishedAt) && lastExit(k.nomad, k.Run.Started) == nil
 }
 
+// HeldAddress returns the address of a pod without a pause container, until the agent has removed its namespaces.
+func (v View) HeldAddress() (address string) {
+	for _, k := range v {
+		address = cmp.Or(address, k.Run.PodAddress)
+	}
+	return address
+}
+
 // Address returns the pod's address at the latest start of a container, if the agent has connected its sandbox, or
 // if it is a VM. Nomad knows only the addresses that it has assigned itself.
 func (v View) Address() string {
+	if held := v.HeldAddress(); held != "" {
+		return held
+	}
 	var latest podruns.Run
 	for _, k := range v {
 		if (k.Run.Sandbox != "" || k.in.Driver == translate.DriverQemu && k.Alloc.NetworkStatus != nil) &&

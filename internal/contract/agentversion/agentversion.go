@@ -39,6 +39,7 @@ const (
 	// Since the fourth release
 	KeptAddress = 7 // gives a guest the address that its VM keeps
 	PodKernels  = 7 // has the keeper
+	Namespaces  = 7 // jobs of layout 3
 )
 
 // Parse reads the value in a client's metadata.

@@ -17,6 +17,8 @@
 //     its drive, and the CPU model with KVM.
 //   - NetworkCheck: If Nomad runs CNI's CHECK at its start, it passes the SandboxKey of the pause container, or the path
 //     in [NetworkNamespaces]. host-local accepts each file with the content of a lease, whatever its name is.
+//   - NetworkNone: With network_mode none, Nomad starts no pause container, and applies the task's host name and the
+//     group's name servers. Docker leaves the devices of a namespace alone that the container has joined instead.
 //   - DryRunCounts: A dry run checks the constraints of a task after those of the job and after the driver. It counts the
 //     excluded clients by "ATTRIBUTE OPERATOR VALUE".
 //   - CollectionReports: A client refuses to delete an allocation that has not ended. If it deletes one that ended before
@@ -45,6 +47,14 @@ func SandboxName(allocation string) string { return "nomad_init_" + allocation }
 
 // NetworkNamespaces is the directory with the network namespaces of allocations without containers, named by their IDs.
 const NetworkNamespaces = "/var/run/netns"
+
+// NetworkHook is an argument of the prestart hook with which Docker before 28 sets up the network of a container.
+const NetworkHook = "libnetwork-setkey"
+
+// NetworkSysctls are what Docker sets for a container with a network namespace of its own.
+var NetworkSysctls = map[string]string{
+	"net.ipv4.ping_group_range": "0 2147483647", "net.ipv4.ip_unprivileged_port_start": "0",
+}
 
 // CNICache is where Nomad's CNI library keeps the configuration, the ports and the result for each allocation's ID.
 const CNICache = "/var/lib/cni"

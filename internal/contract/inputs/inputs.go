@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -38,6 +39,8 @@ type Container struct {
 	First bool `json:"first,omitempty"`
 	// SharePID is true if the container joins the PID namespace of the pod's sandbox.
 	SharePID bool `json:"sharePID,omitempty"`
+	// Namespaces are those that the agent creates for the pod.
+	Namespaces podns.Kind `json:"namespaces,omitempty"`
 	// Init is true for an init container that is no sidecar. A new image does not interrupt it.
 	Init bool `json:"init,omitempty"`
 	// Ephemeral is true for an ephemeral container. Its job is registered after the agent has prepared its image.

@@ -44,6 +44,8 @@ const Path, ClientParam = "/readiness", "client"
 // Report is the state of a client.
 type Report struct {
 	Runtimes Runtimes `json:"runtimes"`
+	// Users is the value of podns.UsersMeta. Older agents omit it.
+	Users string `json:"users,omitempty"`
 	// Network is nil if netbridge does not answer.
 	Network *NetworkReport `json:"network,omitempty"`
 }

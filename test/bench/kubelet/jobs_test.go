@@ -13,7 +13,7 @@ import (
 )
 
 // plainJobs times the start of n jobs that use only Nomad, Docker and the network of the pods, without log collection.
-// No pod can start with less work.
+// No pod with a pause container can start with less work.
 func (c bench) plainJobs(n int) time.Duration {
 	c.clear()
 	time.Sleep(wait.Jitter(time.Second, 1)) // as for pods

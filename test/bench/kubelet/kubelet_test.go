@@ -23,17 +23,30 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/figures"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 var (
 	strict     = flag.Bool("strict", false, "fail when a goal is missed")
 	rounds     = flag.Int("rounds", 9, "number of rounds")
 	only       = flag.String("only", "", "a regular expression for the figures of BenchmarkKubelet")
+	withPause  = flag.Bool("pause", false, "also measure pods with a pause container, and plain Nomad jobs")
 	withBridge = flag.Bool("bridge", false, "also measure a virtual node with Nomad's bridge")
 )
 
 // bridged is a virtual node without the pod network.
 const bridged = "nomad-bridge"
+
+// paused is a virtual node in the pod network whose pods have a pause container.
+const paused = "nomad-pause"
+
+func addNodes(c *config.Config) {
+	old := c.VirtualNodes[0]
+	old.Name, old.Runtimes = paused, map[string]translate.Runtime{
+		"": {Driver: translate.DriverDocker, Config: map[string]any{"cpu_hard_limit": false}}, // Nomad's default
+	}
+	c.VirtualNodes = append(c.VirtualNodes, old, config.VirtualNode{Name: bridged})
+}
 
 type bench struct {
 	*testbed.Cluster
@@ -42,11 +55,10 @@ type bench struct {
 
 func BenchmarkKubelet(b *testing.B) {
 	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{
-		PodNetwork: true,
-		Configure:  func(c *config.Config) { c.VirtualNodes = append(c.VirtualNodes, config.VirtualNode{Name: bridged}) },
+		PodNetwork: true, Configure: addNodes,
 	})}
 	pods := map[string]*corev1.Pod{}
-	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, bridged} {
+	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, paused, bridged} {
 		pods[node] = testbed.Pod(node)
 		c.Run(pods[node])
 	}
@@ -66,18 +78,18 @@ func BenchmarkKubelet(b *testing.B) {
 	c.compare("exec of true", 1.2, 3**rounds, func(node string) time.Duration {
 		return c.exec(pods[node], nil, nil, "true")
 	})
-	c.compare("one pod, create to Ready", 0.5, *rounds, func(node string) time.Duration {
+	c.compare("one pod, create to Ready", 0.45, *rounds, func(node string) time.Duration {
 		return c.start(testbed.Pod(node), 1)
 	})
 	var jobs []time.Duration
-	many := c.compare("20 pods at once", 1.15, *rounds, func(node string) time.Duration {
-		if node == devcluster.VirtualNode {
+	many := c.compare("20 pods at once", 1.1, *rounds, func(node string) time.Duration {
+		if node == paused {
 			jobs = append(jobs, c.plainJobs(20))
 		}
 		return c.start(testbed.Pod(node), 20)
 	})
 	if len(jobs) > 0 {
-		c.ratio("20 pods beside 20 plain Nomad jobs, pod network", 1.1, many, jobs)
+		c.ratio("20 pods with a pause container beside 20 plain Nomad jobs", 1.1, many[paused], jobs)
 	}
 	c.compare("20 pods whose image is missing", 1.2, *rounds, func(node string) time.Duration {
 		pod := testbed.Pod(node)
@@ -89,17 +101,17 @@ func BenchmarkKubelet(b *testing.B) {
 
 func selected(figure string) bool { return regexp.MustCompile(*only).MatchString(figure) }
 
-// compare measures the nodes in turns. It returns the times with the pod network.
+// compare measures the nodes in turns. It returns their times.
 func (c bench) compare(
 	figure string, goal float64, rounds int, measure func(node string) time.Duration,
-) []time.Duration {
+) map[string][]time.Duration {
 	if !selected(figure) {
 		return nil
 	}
 	times := map[string][]time.Duration{}
 	for range rounds {
-		for _, node := range []string{devcluster.VirtualNode, bridged, devcluster.OnPremNode} {
-			if node != bridged || *withBridge {
+		for _, node := range []string{devcluster.VirtualNode, paused, bridged, devcluster.OnPremNode} {
+			if (node != bridged || *withBridge) && (node != paused || *withPause) {
 				times[node] = append(times[node], measure(node))
 			}
 		}
@@ -108,7 +120,10 @@ func (c bench) compare(
 	if *withBridge {
 		c.ratio(figure+", bridge", goal, times[bridged], times[devcluster.OnPremNode])
 	}
-	return times[devcluster.VirtualNode]
+	if *withPause {
+		c.ratio(figure+", beside a pause container", 0.8, times[devcluster.VirtualNode], times[paused])
+	}
+	return times
 }
 
 // ratio reports two medians with their ranges.

@@ -22,7 +22,7 @@ func BenchmarkSharedClaim(b *testing.B) {
 	c := bench{report: figures.New(*strict), Cluster: testbed.Up(b, devcluster.Options{
 		PodNetwork: true,
 		Configure: func(c *config.Config) {
-			c.VirtualNodes = append(c.VirtualNodes, config.VirtualNode{Name: bridged})
+			addNodes(c)
 			storagelab.Allow(c)
 		},
 	})}
@@ -67,7 +67,7 @@ func BenchmarkSharedClaim(b *testing.B) {
 		})
 		return took
 	}
-	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, bridged} {
+	for _, node := range []string{devcluster.OnPremNode, devcluster.VirtualNode, paused, bridged} {
 		start(node) // a node's first pod also creates its network
 	}
 	c.compare("one pod with a shared claim, create to Ready", 1.2, *rounds, start)
