@@ -32,7 +32,7 @@ func Layout(pod *corev1.Pod, node *NodeProfile) int {
 	overridden := slices.ContainsFunc([]string{"image", "load", "auth", "force_pull", "entrypoint", "command", "args"},
 		func(key string) bool { return runtime.Config[key] != nil })
 	switch agent := agentversion.Version(node.Agent); {
-	case whyNomadsNetwork(pod, node) == "" && (ownUsers(pod) || !agent.Lacks(agentversion.Namespaces)):
+	case whyNomadsNetwork(pod, node) == "" && (ownUsers(pod) || !node.PauseContainers && !agent.Lacks(agentversion.Namespaces)):
 		return layoutNamespaces
 	case runtime.Driver == DriverQemu || overridden || agent.Lacks(agentversion.Inputs):
 		return LayoutVersion

@@ -192,6 +192,9 @@ func (b *builder) restart(c *container) {
 	}
 	if p := c.task.RestartPolicy; b.sleepsForInputs() {
 		p.Attempts, p.Interval, p.Delay = new(aliasRestarts), new(aliasInterval), new(aliasDelay)
+		if b.agentNamespaces() != "" { // no pause container gives the agent time, so the first attempt usually fails
+			p.Attempts, p.Delay = new(aliasRestarts*3/2), new(aliasDelay*2/3)
+		}
 	}
 }
 

@@ -36,8 +36,22 @@ func whyNomadsNetwork(pod *corev1.Pod, node *NodeProfile) string {
 		return "does not work with shareProcessNamespace: remove one of them, or give kubectl debug --share-processes=false"
 	case slices.ContainsFunc(spec.Containers, hostPort) || slices.ContainsFunc(spec.InitContainers, hostPort):
 		return "does not work with a hostPort: use a Service, or remove hostUsers: false"
+	case memoryVolumes(pod) > mostMemoryVolumes:
+		return fmt.Sprintf("works with at most %d emptyDir volumes in memory: use fewer, with subPath", mostMemoryVolumes)
 	}
 	return ""
+}
+
+// mostMemoryVolumes bounds the mounts that a pod adds to its client. A pause container has a table of its own for them.
+const mostMemoryVolumes = 8
+
+func memoryVolumes(pod *corev1.Pod) (n int) {
+	for _, v := range pod.Spec.Volumes {
+		if v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumDefault {
+			n++
+		}
+	}
+	return n
 }
 
 // agentNamespaces returns the namespaces that the agent creates for the pod.

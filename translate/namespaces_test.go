@@ -2,6 +2,7 @@ package translate
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -40,6 +41,10 @@ func podNetworkInputs(t *testing.T, spec string, change func(*NodeProfile)) (*co
 
 func TestWhoMakesTheNetwork(t *testing.T) {
 	oldAgent := func(n *NodeProfile) { n.Agent = agentversion.Reservations }
+	var volumes string
+	for i := range mostMemoryVolumes + 1 {
+		volumes += fmt.Sprintf("{name: v%d, emptyDir: {medium: Memory}},", i)
+	}
 	for name, c := range map[string]struct {
 		spec string
 		node func(*NodeProfile)
@@ -48,10 +53,12 @@ func TestWhoMakesTheNetwork(t *testing.T) {
 	}{
 		"plain":            {mode: "host"},
 		"old agent":        {node: oldAgent, mode: "cni/netbridge"},
+		"unfit client":     {node: func(n *NodeProfile) { n.PauseContainers = true }, mode: "cni/netbridge"},
 		"bridge":           {node: func(n *NodeProfile) { n.Network = "" }, mode: "bridge", withUsers: "requires the pod network"},
 		"sandbox":          {spec: "runtimeClassName: sandbox", mode: "cni/netbridge", withUsers: "only with runc"},
 		"driver settings":  {spec: "runtimeClassName: tuned", mode: "cni/netbridge", withUsers: `runtimes["tuned"].config`},
 		"shared processes": {spec: "shareProcessNamespace: true", mode: "cni/netbridge", withUsers: "shareProcessNamespace"},
+		"many mounts":      {spec: "volumes: [" + volumes + "]", mode: "cni/netbridge", withUsers: "at most 8"},
 		"host port": {spec: "containers: [{name: c, image: i, ports: [{containerPort: 1, hostPort: 1}]}]",
 			mode: "cni/netbridge", withUsers: "hostPort"},
 	} {

@@ -95,6 +95,7 @@ func (b *builder) requireReadiness() {
 	avoid(readiness.Runtime, b.runtime.Driver == DriverDocker && !b.ownKernel())
 	avoid(readiness.Sandbox, b.sandboxed())
 	avoid(readiness.VMPod, b.inVM())
+	avoid(readiness.Namespaces, b.agentNamespaces() != "")
 	avoid(readiness.Network, b.ownAddress() && b.in.Node.Network == NetworkNetbridge)
 }
 

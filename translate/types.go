@@ -172,6 +172,8 @@ type NodeProfile struct {
 	NomadServers string
 	// Agent is the lowest version among the agents on the ready clients, or 0 if it is unknown.
 	Agent int
+	// PauseContainers is true if a ready client cannot run pods without a pause container.
+	PauseContainers bool
 	// NewestAgent is the highest version among the agents of the whole pool, also on clients that are not ready.
 	NewestAgent int
 	// Priority is the Nomad priority of all jobs of all pods. With 0, it follows the priority of each pod.

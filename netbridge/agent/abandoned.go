@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/ipam"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
 // removeAbandoned removes the namespaces that nomad-kubelet's agent has made for allocations that have ended, and frees
@@ -43,10 +44,25 @@ func removeIdle(dir string) error {
 		return err
 	}
 	entries, err := store.Entries()
-	if err != nil || slices.ContainsFunc(entries, func(e ipam.Entry) bool { return hasProcess(e.Owner.Netns) }) {
+	lives := func(e ipam.Entry) bool {
+		return hasProcess(e.Owner.Netns) || hasSleeper(podruns.System, e.Owner.Container)
+	}
+	if err != nil || slices.ContainsFunc(entries, lives) {
 		return err // the others may only be between two starts
 	}
 	return removeAbandoned(store, func(string) bool { return true })
+}
+
+// hasSleeper reports whether a container of an allocation waits for its start. It is outside the namespaces meanwhile.
+func hasSleeper(records podruns.Dir, allocation string) bool {
+	names, _ := records.Names() // the pattern is valid
+	return slices.ContainsFunc(names, func(name string) bool {
+		if podruns.Allocation(name) != allocation {
+			return false
+		}
+		run, err := records.Read(name)
+		return err != nil || run.Sleeper != "" || run.WaitingID != ""
+	})
 }
 
 func hasProcess(network string) bool {

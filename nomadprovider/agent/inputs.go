@@ -58,7 +58,7 @@ func (r *runs) resumeInputs() {
 			if _, err := r.addInputs(filepath.Base(owner)); err != nil {
 				r.Log.Warn("reading container inputs failed", "allocation", filepath.Base(owner), "error", err)
 			}
-			if allocation := filepath.Base(owner); r.sandboxes.Has(allocation) {
+			if allocation := filepath.Base(owner); r.sandboxes.begin(allocation) {
 				r.sandboxes.changed(allocation)
 				r.sandboxes.removeIfEnded(allocation)
 			}
@@ -82,7 +82,6 @@ func (r *runs) addInputs(allocation string) (idle map[*imageState]inputs.Contain
 		if c.Log, c.ephemeral, c.image.used = in.Log, in.Ephemeral, true; !c.Running() {
 			idle[&c.image] = in
 		}
-		r.sandboxes.readyLocked(allocation, c)
 	}
 	return idle, err
 }
@@ -97,6 +96,7 @@ func (r *runs) inputsChanged(ctx context.Context, allocation string) error {
 		}
 		state.alias.Unlock()
 	}
+	r.sandboxes.begin(allocation) // only now, because Nomad needs the aliases first
 	for name, run := range r.runsOf(allocation) {
 		r.followInputs(name, run)
 	}

@@ -20,15 +20,16 @@ func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
 	var sent *readiness.Report
 	var worked time.Time
-	users := podsandbox.UsersCheck{Docker: a.Docker, Allocations: a.Allocations}
+	sandboxes := podsandbox.Check{Docker: a.Docker, Allocations: a.Allocations, NomadFiles: a.runs.Nomad.Files}
 	for pause := time.Duration(0); timeutil.Sleep(r.Context(), pause); pause = time.Second {
-		now.Users = users.Verdict(r.Context())
 		now.Network = readiness.AskNetwork(r.Context(), r.URL.Query().Get(readiness.ClientParam))
 		if now.Network != nil && now.Network.Cause == "" {
 			worked = time.Now()
 		} else if time.Since(worked) < networkPatience {
 			continue
 		}
+		verdict := sandboxes.Verdict(r.Context(), now.Network != nil && now.Network.Cause == "")
+		now.Namespaces, now.Users = verdict.Problem, verdict.Users
 		if reflect.DeepEqual(&now, sent) {
 			continue
 		}

@@ -27,6 +27,18 @@ func newSandboxes(r *runs) *sandboxes {
 	return s
 }
 
+// begin has the namespaces of a pod created, if its inputs ask for them. It reports whether it has a sandbox.
+func (s *sandboxes) begin(allocation string) bool {
+	s.runs.mu.Lock()
+	defer s.runs.mu.Unlock()
+	for name, c := range s.runs.containers {
+		if podruns.Allocation(name) == allocation {
+			s.readyLocked(allocation, c)
+		}
+	}
+	return s.Has(allocation)
+}
+
 // readyLocked reports whether a container has the namespaces that the agent owes it. If not, it has them created.
 func (s *sandboxes) readyLocked(allocation string, c *podContainer) bool {
 	if c.namespaces == "" {

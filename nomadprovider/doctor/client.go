@@ -103,6 +103,11 @@ func (d *Doctor) drivers(r *report.Report, where string, c poolClient) {
 		if !unready(r, where, "runtime "+runtimespec.Runtime, readiness.Runtime, c) {
 			podRuntime(r, where, c.node.Attributes[translate.RuntimesAttribute])
 		}
+		if cause := readiness.Namespaces.In(c.node.Meta); cause != "" && c.vn.Network == translate.NetworkNetbridge {
+			r.Add(report.Check{Where: where, What: "namespaces of pods", Result: report.Warn, Found: cause,
+				Breaks: "new pods of the virtual node start more slowly, and this client gets none with hostUsers: false",
+				Remedy: "see docs/design/pod-namespaces.md"})
+		}
 		if exec := c.node.Drivers["raw_exec"]; c.node.Meta[translate.AgentMeta] == "" && (exec == nil || !exec.Healthy) {
 			r.Add(report.Check{Where: where, What: "driver raw_exec", Result: report.Fail, Found: "off",
 				Breaks:     "nomad-kubelet's agent cannot run, so this client gets no pods",

@@ -17,6 +17,8 @@ const defaultMHzPerCore = 1000
 
 // poolSummary has the totals for all clients of a pool.
 type poolSummary struct {
+	// needsPause is [translate.NodeProfile.PauseContainers].
+	needsPause bool
 	// members counts all clients. ready counts the clients that can run pods.
 	members, ready int
 	// down counts the clients that Nomad has given up.
@@ -80,6 +82,7 @@ func features(clients []nomadclients.ClientInfo, pool string, datacenters []stri
 		}
 		ready = append(ready, c)
 		s.nomad = translate.LowestNomad(s.nomad, c.NomadVersion)
+		s.needsPause = s.needsPause || c.NeedsPauseContainers()
 		if agent > 0 && (s.agent == 0 || agent < s.agent) {
 			s.agent = agent
 		}

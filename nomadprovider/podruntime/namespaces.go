@@ -42,7 +42,7 @@ func podOf(spec object, name string, want *runtimespec.Container) (*pod, error) 
 	case !slices.Contains(linux.Namespaces, namespace{Type: "network"}):
 		return nil, errors.New("the container does not have Docker's network none")
 	case len(linux.UIDMappings) > 0:
-		return nil, errors.New("with Docker's userns-remap, pods need a pause container: see docs/network/setup.md")
+		return nil, errors.New("with Docker's userns-remap, pods need a pause container: create the pod again")
 	}
 	ipc := slices.ContainsFunc(linux.Namespaces, func(n namespace) bool { return n.Type == "ipc" })
 	return &pod{proc: string(dir), pinned: true, rootID: rootID, address: sandbox.Address, ipc: ipc}, nil

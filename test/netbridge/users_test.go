@@ -86,8 +86,8 @@ spec: {storageClassName: nomad-host-volume, accessModes: [ReadWriteOnce], resour
 		s.wantOutput(pod, "stat -c %u:%g /claim/root /claim/before /claim/after", "0:0 1000:2000 1000:2000")
 	}
 	s.wantOutput("users", "ping -c 1 -W 5 "+s.ip["users-2"]+" >/dev/null && cat /proc/sys/net/ipv4/ping_group_range", "0 65535")
-	s.wantOutput("users", "stat -c %a /memory; cp /bin/busybox /memory/true && /memory/true && df -k /dev/shm | awk 'END { print $2 }'",
-		"1777 65536")
+	s.wantOutput("users", "stat -c %a /memory; cp /bin/busybox /memory/true && /memory/true && df -k /dev/shm | awk 'END { print $2, $3 }'",
+		"1777 65536 0")
 	const masked = "grep -q ' /proc/sys ' /proc/mounts && echo masked || echo unmasked"
 	s.wantOutput("users", masked, "masked")
 	s.wantOutputOf("users", "user", masked, "unmasked")

@@ -229,7 +229,7 @@ func (c *Cluster) restoreUserNomad(ctx context.Context) error {
 	remove := map[string]*string{
 		translate.AgentMeta: nil, translate.AcceleratorMeta: nil, podmount.Meta: nil,
 		string(readiness.Agent): nil, string(readiness.Runtime): nil, string(readiness.Sandbox): nil,
-		string(readiness.VMPod): nil, podns.UsersMeta: nil,
+		string(readiness.VMPod): nil, string(readiness.Namespaces): nil, podns.UsersMeta: nil,
 	}
 	for _, n := range clients {
 		_, err := nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: n.ID, Meta: remove}, nil)

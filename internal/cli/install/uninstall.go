@@ -265,7 +265,7 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 			func() error {
 				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta,
 					autoscale.ScaledMeta, string(readiness.Agent), string(readiness.Runtime), string(readiness.Sandbox),
-					string(readiness.VMPod), podns.UsersMeta,
+					string(readiness.VMPod), string(readiness.Namespaces), podns.UsersMeta,
 					string(readiness.Network), readiness.IDMeta, readiness.NamespacesPrefix+cluster)
 			})
 	}

@@ -17,9 +17,9 @@ func mount(point string, flags uintptr, inodes int64) error {
 	return nil
 }
 
-// checkVisible returns an error if a new mount has not reached the mount namespace of a process that needs it. The
+// CheckVisible returns an error if a new mount has not reached the mount namespace of a process that needs it. The
 // runtime has that of containerd or Docker. That of the init process outlasts a restart of Nomad.
-func checkVisible(point string) error {
+func CheckVisible(point string) error {
 	own, _ := os.Readlink("/proc/self/ns/pid")
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, p := range processes {

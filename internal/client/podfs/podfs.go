@@ -17,6 +17,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -36,6 +38,9 @@ type Store struct {
 	total int64
 	steps *share.Semaphore
 
+	// visible is when a mount has last reached Docker, in Unix seconds.
+	visible atomic.Int64
+
 	mu   sync.Mutex
 	pods map[string]*account
 }
@@ -45,6 +50,19 @@ func New(root string, total int64) *Store {
 	return &Store{
 		root: root, total: total, steps: share.NewSemaphore(total/step, total/step*3/4), pods: map[string]*account{},
 	}
+}
+
+// checkVisible is [CheckVisible], which reads the name of each process. Pods that start together share a success.
+func (s *Store) checkVisible(point string) error {
+	now := time.Now().Unix()
+	if age := now - s.visible.Load(); age >= 0 && age < 10 {
+		return nil
+	}
+	err := CheckVisible(point)
+	if err == nil {
+		s.visible.Store(now)
+	}
+	return err
 }
 
 func (s *Store) account(allocation string) *account {
@@ -153,7 +171,7 @@ func (u *Update) create(owner string) error {
 	if err := mount(point, 0, spareInodes); err != nil {
 		return err
 	}
-	if u.Shared = checkVisible(point); u.Shared != nil {
+	if u.Shared = u.account.store.checkVisible(point); u.Shared != nil {
 		if err := unix.Unmount(point, unix.MNT_DETACH); err != nil {
 			return os.NewSyscallError("umount", err)
 		}

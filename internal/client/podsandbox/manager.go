@@ -137,7 +137,7 @@ func (m *Manager) attempt(ctx context.Context, p Pod, s *sandbox) error {
 	if err := create(dir, root); err != nil {
 		return err
 	}
-	address, err := network.connect(p.Allocation)
+	address, err := network.connect(ctx, p.Allocation)
 	if err != nil {
 		return fmt.Errorf("connect the pod: %w", err)
 	}
@@ -145,7 +145,7 @@ func (m *Manager) attempt(ctx context.Context, p Pod, s *sandbox) error {
 	s.address = address.String()
 	m.mu.Unlock()
 	m.Changed(p.Allocation)
-	if m.awaitRules(ctx, p, address); ctx.Err() != nil {
+	if m.awaitRules(ctx, p, network, address); ctx.Err() != nil {
 		return ctx.Err()
 	}
 	id := strconv.FormatInt(time.Now().UnixNano(), 10)
@@ -153,10 +153,10 @@ func (m *Manager) attempt(ctx context.Context, p Pod, s *sandbox) error {
 }
 
 // awaitRules returns when the pod's NetworkPolicies hold, or when ctx ends.
-func (m *Manager) awaitRules(ctx context.Context, p Pod, address netip.Addr) {
+func (m *Manager) awaitRules(ctx context.Context, p Pod, n network, address netip.Addr) {
 	holds := func() bool {
-		network, err := findNetwork(m.NomadFiles()) // the operator can turn the policies off
-		return err == nil && !network.isolates(address)
+		now, err := n.reread() // the operator can turn the policies off
+		return err == nil && !now.isolates(address)
 	}
 	for limit := patience; !poll(ctx, limit, holds) && ctx.Err() == nil; limit = time.Minute {
 		p.Warn(reasonNotReady, "The pod waits until netbridge on its Nomad client enforces its NetworkPolicies")

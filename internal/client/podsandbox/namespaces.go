@@ -48,8 +48,7 @@ func withNamespaces(flags uintptr, root int, use func(dir string) error) error {
 	return use(fmt.Sprintf("/proc/%d/ns", cmd.Process.Pid))
 }
 
-// create makes the directory of a pod, with its namespaces. root is as for [withNamespaces].
-func create(dir podns.Dir, root int) error {
+func mountDir(dir podns.Dir) error {
 	if err := os.MkdirAll(string(dir), 0o700); err != nil {
 		return err
 	}
@@ -57,6 +56,15 @@ func create(dir podns.Dir, root int) error {
 	err := unix.Mount("shm", string(dir), "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=0700,size=64m")
 	if err != nil {
 		return fmt.Errorf("mount a tmpfs at %s: %w", dir, err)
+	}
+	return nil
+}
+
+// create makes the directory of a pod, with its namespaces. root is as for [withNamespaces].
+func create(dir podns.Dir, root int) error {
+	err := mountDir(dir)
+	if err != nil {
+		return err
 	}
 	names, shm := []string{"net", "ipc"}, dir.Path("root/dev/shm")
 	if root != 0 {

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/containernetworking/cni/libcni"
@@ -25,34 +25,46 @@ const podNetwork = "netbridge"
 const pluginTimeout = time.Minute
 
 // oneAtATime is held while a pod is connected. Nomad does the same, and it bounds the plugins' memory.
-var oneAtATime sync.Mutex
+var oneAtATime = make(chan struct{}, 1)
 
 // network is the pod network as a Nomad client has it now.
 type network struct {
 	plugins []string
+	dir     string
 	config  *libcni.NetworkConfigList
 }
 
 // findNetwork reads the pod network of the Nomad client with the given configuration files.
 func findNetwork(nomadFiles []string) (n network, err error) {
-	n.plugins = reconnect.PluginDirs(nomadFiles)
-	if n.config, err = libcni.LoadNetworkConf(reconnect.ConfigDir(nomadFiles), podNetwork); err != nil {
+	return network{plugins: reconnect.PluginDirs(nomadFiles), dir: reconnect.ConfigDir(nomadFiles)}.reread()
+}
+
+func (n network) reread() (_ network, err error) {
+	if n.config, err = libcni.LoadNetworkConf(n.dir, podNetwork); err != nil {
 		return n, fmt.Errorf("read the pod network from Nomad's cni_config_dir: %w", err)
 	}
 	return n, nil
 }
 
-// call returns the library and its argument for an allocation. The library's cache ends with the namespaces.
+// cacheDir is where the library keeps its results. No plugin of the pod network needs them.
+const cacheDir = "cni"
+
+// call returns the library and its argument for an allocation.
 func (n network) call(allocation string) (libcni.CNI, *libcni.RuntimeConf) {
 	dir := podns.Of(allocation)
-	return libcni.NewCNIConfigWithCacheDir(n.plugins, dir.Path("cni"), nil),
+	return libcni.NewCNIConfigWithCacheDir(n.plugins, dir.Path(cacheDir), nil),
 		&libcni.RuntimeConf{ContainerID: allocation, NetNS: dir.Namespace("net"), IfName: "eth0"}
 }
 
 // connect gives an allocation its device and address. netbridge keeps the address until [network.disconnect].
-func (n network) connect(allocation string) (netip.Addr, error) {
-	oneAtATime.Lock()
-	defer oneAtATime.Unlock()
+func (n network) connect(waiting context.Context, allocation string) (netip.Addr, error) {
+	select {
+	case oneAtATime <- struct{}{}:
+		defer func() { <-oneAtATime }()
+	case <-waiting.Done():
+		return netip.Addr{}, waiting.Err()
+	}
+	defer os.RemoveAll(podns.Of(allocation).Path(cacheDir)) // it would take a page from /dev/shm
 	ctx, cancel := context.WithTimeout(context.Background(), pluginTimeout)
 	defer cancel()
 	cni, pod := n.call(allocation)

@@ -1,6 +1,7 @@
 package reconnect
 
 import (
+	"bytes"
 	"cmp"
 	"os"
 	"path/filepath"
@@ -26,8 +27,8 @@ func ConfigDir(files []string) string { return cmp.Or(setting(files, cniDir), "/
 func setting(files []string, key *regexp.Regexp) (value string) {
 	for _, file := range files {
 		data, _ := os.ReadFile(file) // at worst, an error names the directories that lack a plugin
-		if !key.Match(data) {
-			continue // the search for comments is slower
+		if !bytes.Contains(data, []byte("cni_")) {
+			continue // the expressions are slow
 		}
 		for _, m := range key.FindAllSubmatch(comments.ReplaceAll(data, nil), -1) {
 			value = string(m[1])

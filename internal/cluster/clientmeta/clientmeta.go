@@ -64,7 +64,7 @@ func Of(c nomadclients.ClientInfo, r *readiness.Report, n PodNetwork, jobs Failu
 	meta := map[string]string{string(readiness.Agent): ""}
 	relayed := r != nil && c.Meta[readiness.RelayedMeta] != ""
 	r = cmp.Or(r, &readiness.Report{})
-	meta[podns.UsersMeta] = line(r.Users)
+	meta[string(readiness.Namespaces)], meta[podns.UsersMeta] = line(r.Namespaces), line(r.Users)
 	switch runtimes := r.Runtimes; {
 	case runtimes.Changed == "":
 		meta[string(readiness.Runtime)], meta[string(readiness.Sandbox)] = line(runtimes.Runtime), line(runtimes.Sandbox)

@@ -26,6 +26,9 @@ func (c ClientInfo) Unready(runtime translate.Runtime, network translate.Network
 	return cause
 }
 
+// NeedsPauseContainers reports whether the client's agent cannot make the namespaces of pods.
+func (c ClientInfo) NeedsPauseContainers() bool { return readiness.Namespaces.In(c.Meta) != "" }
+
 // Lacks returns why the client cannot run the sandboxes or VMs of a runtime, or "". known is false while Nomad cannot
 // tell, as after a reboot.
 func (c ClientInfo) Lacks(runtime translate.Runtime) (cause string, known bool) {

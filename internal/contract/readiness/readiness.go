@@ -15,6 +15,8 @@ const (
 	Sandbox Problem = ProblemPrefix + "sandbox"
 	VMPod   Problem = ProblemPrefix + "vm_pod"
 	Network Problem = ProblemPrefix + "network"
+	// Namespaces holds back only the pods without a pause container. Most new pods then get one.
+	Namespaces Problem = ProblemPrefix + "namespaces"
 )
 
 // ProblemPrefix begins each [Problem].
@@ -44,6 +46,8 @@ const Path, ClientParam = "/readiness", "client"
 // Report is the state of a client.
 type Report struct {
 	Runtimes Runtimes `json:"runtimes"`
+	// Namespaces is the cause of that problem, or empty.
+	Namespaces string `json:"namespaces,omitempty"`
 	// Users is the value of podns.UsersMeta. Older agents omit it.
 	Users string `json:"users,omitempty"`
 	// Network is nil if netbridge does not answer.

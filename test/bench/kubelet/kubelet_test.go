@@ -83,7 +83,7 @@ func BenchmarkKubelet(b *testing.B) {
 	})
 	var jobs []time.Duration
 	many := c.compare("20 pods at once", 1.1, *rounds, func(node string) time.Duration {
-		if node == paused {
+		if node == paused && selected("plain jobs") {
 			jobs = append(jobs, c.plainJobs(20))
 		}
 		return c.start(testbed.Pod(node), 20)
