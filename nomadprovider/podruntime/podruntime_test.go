@@ -382,7 +382,7 @@ func TestPod(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dir.Close()
-	if _, err := memoryVolume(size); err == nil || !strings.Contains(err.Error(), "has locked") {
+	if _, err := memoryVolume("/", size); err == nil || !strings.Contains(err.Error(), "has locked") {
 		t.Errorf("with a locked directory: %v", err)
 	}
 	c := newContainer(t, `ls /dev/shm; readlink /proc/self/ns/ipc; echo $IP $0; cat /etc/hosts`)

@@ -78,7 +78,7 @@ spec: {storageClassName: nomad-host-volume, accessModes: [ReadWriteOnce], resour
 	if err != nil || min(first, second) < 1<<16 || max(first, second)+1<<16 > firstOfVMs || first == second || (first|second)&0xffff != 0 {
 		t.Fatalf("the pods have the ranges %q and %q (%v), want separate ones", ids, s.logLine("users-2"), err)
 	}
-	s.wantOutputOf("users", "user", "cat /proc/self/uid_map; id -u >/dev/stderr 2>&1", ids+" 1000")
+	s.wantOutputOf("users", "user", "cat /proc/self/uid_map; true >/dev/stderr && id -u", ids+" 1000")
 	s.wantOutput("users", "for d in / /bin/sh /etc/hosts /dev/shm /disk /sub /memory /files/serve; do stat -Lc %u:%g $d; done | uniq", "0:0")
 	s.wantOutput("users", "touch /new /bin/busybox /memory/a /sub/a; chown 5:6 /new; head -c 2 /files/serve >/dev/null && stat -c %u:%g /new", "5:6")
 	s.wantOutputOf("users", "user", "touch /claim/after; stat -c %u /memory/a /disk/sub/a; cat /files/serve 2>/dev/null || echo no", "0 0 no")

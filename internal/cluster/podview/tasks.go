@@ -76,15 +76,15 @@ func (k *Container) NetworkLost() bool {
 	})
 }
 
-// AliasMissed returns when Nomad has last missed the image of a container, or 0. The agent creates the alias again when
-// it gets the files, for example after `docker image prune`.
+// AliasMissed returns when Nomad has last missed the image of a container that it does not run, or 0. The agent creates
+// the alias again when it gets the files, for example after `docker image prune`.
 func (v View) AliasMissed() (at int64) {
 	for _, k := range v {
 		if k.Ephemeral {
 			at = max(at, k.Alloc.CreateTime) // the previous job may have failed for that reason
 		}
 		for _, e := range k.nomad.Events {
-			if translate.IsAliasMissing(e) {
+			if translate.IsAliasMissing(e) && k.nomad.State != taskRunning {
 				at = max(at, e.Time)
 			}
 		}
