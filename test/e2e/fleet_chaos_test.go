@@ -76,6 +76,9 @@ func (f fleet) testChaos(t *testing.T, ns string) {
 	finishMoves()
 	eventually(t, 2*time.Minute, "all workloads have followed their claims", c.recoveredWithRoom)
 	verify()
+	if got := len(f.namespaces()) > 0; got != *fleetPodNetwork {
+		t.Errorf("there are pods without a pause container: got %t, want %t", got, *fleetPodNetwork)
+	}
 }
 
 func (c *chaos) count(what string) {

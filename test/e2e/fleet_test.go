@@ -33,7 +33,7 @@ type fleet struct{ *testCluster }
 
 // newFleet starts a fleet. program is the path of nomad-kubelet, or empty for the one in bin.
 func newFleet(t *testing.T, program string) fleet {
-	return fleet{newTestCluster(t, func(o *devcluster.Options) {
+	f := fleet{newTestCluster(t, func(o *devcluster.Options) {
 		port := devcluster.LayoutOf(o.PortBase).Ports.NomadHTTP
 		server := func(i int) string { return fmt.Sprintf("127.0.0.%d:%d", i, port) }
 		address := balance(t, server(1), server(2), server(3))
@@ -58,7 +58,14 @@ func newFleet(t *testing.T, program string) fleet {
 				Driver: translate.DriverQemu, Config: map[string]any{"accelerator": "tcg", "network": "tap"},
 			}
 		}
+		if *fleetPodNetwork {
+			usePodNetwork(o)
+		}
 	})}
+	if *fleetPodNetwork {
+		f.writePodNetwork(t)
+	}
+	return f
 }
 
 // The pods of the first release keep running through an upgrade, and are replaced if their client is lost.
@@ -115,6 +122,9 @@ func (f fleet) awaitEmpty(t *testing.T, limit time.Duration) {
 		jobs, _, err := f.nomad.Jobs().PrefixList("k8s-")
 		if pods := f.pods(t, "", ""); len(jobs)+len(pods) > 0 {
 			return fmt.Errorf("%d jobs and %d pods are left%s", len(jobs), len(pods), f.describeJobs(jobs))
+		}
+		if left := f.namespaces(); len(left) > 0 {
+			return fmt.Errorf("namespaces are left: %s", left)
 		}
 		return err
 	})

@@ -164,8 +164,9 @@ test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five min
 
 CHAOS = $(call e2e,e2e-fleet) -shared=false -timeout 45m -v -long
 .PHONY: test-chaos
-test-chaos: programs storage-programs ## Break three Nomad clients and three servers for 30 minutes (not in CI) [E2E_SEED=NUMBER]
+test-chaos: programs storage-programs ## Break three Nomad clients and three servers for 45 minutes (not in CI) [E2E_SEED=NUMBER]
 	E2E_FLEET_SECONDS=1800 $(CHAOS) -run 'TestFleet$$/(power_cut|late_Docker|chaos)'
+	E2E_FLEET_SECONDS=900 $(CHAOS) -run 'TestFleet$$/(early_deletions|chaos)' -pod-network
 	E2E_RESTORE_ROUNDS=3 $(CHAOS) -run TestFleetRestores
 
 .PHONY: test-container container-image
@@ -210,6 +211,7 @@ install-short: programs bin/kubelet bin/helm bin/cyclonedx-gomod
 test-two-nomads: ## Install a release for each of two Nomads, and lose one (as root, not in CI)
 test-consul: ## Run the acceptance test with a Consul (as root, not in CI)
 test-recovery: ## Follow docs/operate/recovery.md on an installation (as root, not in CI)
+test-recovery: bin/docker-29/runc
 test-two-nomads test-consul test-recovery install-demo install-steps: $(INSTALL_BINS)
 	$(call lanes,install,$@)
 test-clusters: $(INSTALL_BINS)
