@@ -20,7 +20,9 @@ func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
 	var sent *readiness.Report
 	var worked time.Time
-	sandboxes := podsandbox.Check{Docker: a.Docker, Allocations: a.Allocations, NomadFiles: a.runs.Nomad.Files}
+	sandboxes := podsandbox.Check{
+		Docker: a.Docker, Allocations: a.Allocations, NomadFiles: a.runs.Nomad.Files, StoreDirs: a.runs.Images.StoreDirs,
+	}
 	for pause := time.Duration(0); timeutil.Sleep(r.Context(), pause); pause = time.Second {
 		now.Network = readiness.AskNetwork(r.Context(), r.URL.Query().Get(readiness.ClientParam))
 		if now.Network != nil && now.Network.Cause == "" {

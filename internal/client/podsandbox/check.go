@@ -31,6 +31,8 @@ type Check struct {
 	// Allocations and NomadFiles are as in [Manager].
 	Allocations string
 	NomadFiles  func() []string
+	// StoreDirs returns where containerd keeps Docker's images, which can be outside Docker's data.
+	StoreDirs func(context.Context) ([]string, error)
 
 	verdict Verdict
 	// basis is what the verdict depends on. It holds until that changes, or until due.
@@ -112,6 +114,7 @@ func (c *Check) checkUsers(ctx context.Context, docker system.Info, runc string)
 	if !strings.HasPrefix(docker.Driver, "overlay") {
 		return fmt.Errorf("the storage driver of Docker is %s: use overlay2 or overlayfs", docker.Driver)
 	}
+	store, _ := c.StoreDirs(ctx) // the watch of the disks reports the error
 	return withNamespaces(0, firstID, func(proc string) error {
 		users, err := os.Open(filepath.Join(proc, "user"))
 		if err != nil {
@@ -121,7 +124,7 @@ func (c *Check) checkUsers(ctx context.Context, docker system.Info, runc string)
 		if !canMap(podfiles.Root, users) {
 			return errors.New("the kernel has no idmapped mounts of tmpfs: install Linux 6.3 or later")
 		}
-		for _, dir := range []string{c.Allocations, docker.DockerRootDir} {
+		for _, dir := range append([]string{c.Allocations, docker.DockerRootDir}, store...) {
 			if !canMap(dir, users) {
 				return fmt.Errorf("the file system of %s has no idmapped mounts: use ext4, XFS or Btrfs", dir)
 			}

@@ -1,12 +1,17 @@
 package podsandbox
 
 import (
+	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/system"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
 func TestClientNeedsPauseContainers(t *testing.T) {
@@ -51,5 +56,25 @@ func TestClientNeedsPauseContainers(t *testing.T) {
 	child.Env = append(os.Environ(), "OWN_MOUNTS=1")
 	if out, err := child.CombinedOutput(); err != nil {
 		t.Errorf("in a mount namespace of its own: %v: %s", err, out)
+	}
+}
+
+func TestImageStoreNeedsIdmappedMounts(t *testing.T) {
+	need.Machine(t)
+	dir := t.TempDir()
+	const runc = `#!/bin/sh
+echo '{"linux": {"mountExtensions": {"idmap": {"enabled": true}}}}'`
+	if err := errors.Join(os.WriteFile(dir+"/runc", []byte(runc), 0o700), os.MkdirAll(podfiles.Root, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	check := func(store ...string) error {
+		c := Check{Allocations: dir, StoreDirs: func(context.Context) ([]string, error) { return store, nil }}
+		return c.checkUsers(t.Context(), system.Info{Driver: "overlayfs", DockerRootDir: dir}, dir+"/runc")
+	}
+	if err := check(dir); err != nil {
+		t.Skip("this machine has no pods with user namespaces:", err)
+	}
+	if err := check(dir, "/proc"); err == nil || !strings.Contains(err.Error(), "file system of /proc") {
+		t.Errorf("got %v for an image store without idmapped mounts", err)
 	}
 }
