@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -92,11 +93,16 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 	} {
 		for i := range lists[1] {
 			st := &lists[1][i]
-			var was corev1.ContainerState
+			var before corev1.ContainerStatus
 			for j := range lists[0] {
 				if lists[0][j].Name == st.Name {
-					was = lists[0][j].State
+					before = lists[0][j]
 				}
+			}
+			was := before.State
+			if t, last := failedStart(st), failedStart(&before); t != nil &&
+				(last == nil || last.FinishedAt.Unix() != t.FinishedAt.Unix()) {
+				out = append(out, event{corev1.EventTypeWarning, "Failed", "Error: " + t.Message})
 			}
 			// At first, Nomad retries a failed pull without delay. So the status can skip ErrImagePull and go straight
 			// to ImagePullBackOff. Record the pull error anyway, so that users see the cause.
@@ -112,6 +118,14 @@ func containerEvents(old, now *corev1.PodStatus) (out []event) {
 	return out
 }
 
+// failedStart returns the last end of a container, if its program did not start.
+func failedStart(st *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+	if t := cmp.Or(st.State.Terminated, st.LastTerminationState.Terminated); t != nil && t.Reason == "StartError" {
+		return t
+	}
+	return nil
+}
+
 func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (event, bool) {
 	if r := st.State.Running; r != nil {
 		return event{corev1.EventTypeNormal, "Started", "Started container " + st.Name},
@@ -119,7 +133,7 @@ func containerEvent(st *corev1.ContainerStatus, was corev1.ContainerState) (even
 	}
 	if t := st.State.Terminated; t != nil && !t.StartedAt.IsZero() && was.Running == nil && was.Terminated == nil {
 		// The container exited before any status showed it as running, so it has no Started event yet.
-		return event{corev1.EventTypeNormal, "Started", "Started container " + st.Name}, true
+		return event{corev1.EventTypeNormal, "Started", "Started container " + st.Name}, failedStart(st) == nil
 	}
 	w := st.State.Waiting
 	if w == nil || was.Waiting != nil && was.Waiting.Reason == w.Reason && was.Waiting.Message == w.Message {

@@ -50,3 +50,31 @@ func TestChanges(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 }
+
+func TestEventOfFailedStart(t *testing.T) {
+	end := func(second int64) corev1.ContainerState {
+		return corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
+			Reason: "StartError", Message: "no program", StartedAt: metav1.Unix(second, 0), FinishedAt: metav1.Unix(second, 0),
+		}}
+	}
+	waits := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{}}
+	failed := []event{{"Warning", "Failed", "Error: no program"}}
+	old := &corev1.PodStatus{}
+	for i, step := range []struct {
+		state, last corev1.ContainerState
+		want        []event
+	}{
+		{state: end(1), want: failed},
+		{state: end(1)},
+		{state: waits, last: end(1)},
+		{state: waits, last: end(11), want: failed},
+	} {
+		now := &corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{
+			{Name: "c", State: step.state, LastTerminationState: step.last},
+		}}
+		if got := containerEvents(old, now); !slices.Equal(got, step.want) {
+			t.Errorf("step %d: got %v, want %v", i, got, step.want)
+		}
+		old = now
+	}
+}

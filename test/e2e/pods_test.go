@@ -572,6 +572,7 @@ func TestContainerStartError(t *testing.T) {
 	p := create(t, kube, ns, pod("never", "exit 0", missing))
 	p = await(t, kube, p, 60*time.Second, "failed", phase(corev1.PodFailed))
 	check(status(p, "bad").State.Terminated)
+	awaitEventWith(t, kube, p, "Failed", `"/not/there"`)
 	p = create(t, kube, ns, pod("always", idle, missing, restart(corev1.RestartPolicyAlways)))
 	p = await(t, kube, p, 60*time.Second, "restarted twice", func(p *corev1.Pod) bool {
 		return status(p, "bad").RestartCount >= 2
