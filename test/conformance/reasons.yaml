@@ -21,6 +21,14 @@
     [node ports](../network/outside-traffic.md#nodeport).
   wayOut: Forward node ports in nomad-kubelet's pod, which would then carry the traffic of Services.
 
+- specs: 'HostUsers metrics should report count of started and failed user namespaced pods'
+  kind: open
+  failure: Count of started UserNamespaced pods should increase
+  reason: >-
+    The spec reads two alpha counters in the kubelet's `/metrics`. There, a virtual node has
+    [the metrics of nomad-kubelet](metrics.md), and no counters of the kubelet.
+  wayOut: Count the starts of pods under the kubelet's names.
+
 - specs: 'host-volume.nomad-kubelet.io.* should concurrently access the volume and its clone'
   kind: open
   failure: is not Running

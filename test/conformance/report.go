@@ -29,12 +29,12 @@ func report(byNode map[string]results, reasons []reason) string {
 ` + generated + `
 
 These are the results of the upstream Kubernetes e2e suite on a virtual node and, for comparison, on a real kubelet with
-containerd (the control). Both run on the same machine, each as the only node of its own cluster. For sig-network, each
-cluster has both nodes in one [pod network](../network/setup.md), and the suite's pods run only on the node under test.
-The results of sig-node are from Nomad's bridge, although its command uses the pod network. Both
-nodes use the same images, which are built on the machine to match the upstream ones. During the test, the virtual node
-has no taints and allows host access. The specs are grouped by special interest group. *serial* are those that must run
-alone in the cluster. For the NetworkPolicy specs, the control runs kube-network-policies.
+containerd (the control). Both run on the same machine, each as the only node of its own cluster. For sig-node,
+sig-network, NetworkPolicy and user namespaces, each cluster has both nodes in one [pod network](../network/setup.md),
+and the suite's pods run only on the node under test. Both nodes use the same images, which are built on the machine to
+match the upstream ones. During the test, the virtual node has no taints and allows host access. The specs are grouped
+by special interest group. *serial* are those that must run alone in the cluster. For the NetworkPolicy specs, the
+control runs kube-network-policies.
 
 `)
 	writeTotals(&b, byNode)
