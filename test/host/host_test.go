@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // site is a cluster whose only Nomad client is the VM.
@@ -36,7 +37,7 @@ type site struct {
 
 // TestHost has subtests that build on each other, because each pod start takes long.
 func TestHost(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t, "")
 	if !t.Run("pods", s.testPods) {
 		return
 	}
@@ -53,7 +54,8 @@ func TestHost(t *testing.T) {
 	t.Run("starts", s.testStarts)
 }
 
-func newSite(t *testing.T) *site {
+// newSite takes the network of the virtual node. The default is Nomad's bridge.
+func newSite(t *testing.T, network translate.NetworkMode) *site {
 	s := &site{}
 	for _, name := range []string{"pods", "nfs", "vm"} {
 		manifest, err := os.ReadFile("testdata/" + name + ".yaml")
@@ -73,6 +75,7 @@ func newSite(t *testing.T) *site {
 			advertise { rpc = %q }
 			server { heartbeat_grace = "10m" }`, ownAddress),
 		Configure: func(c *config.Config) {
+			c.VirtualNodes[0].Network = cmp.Or(network, c.VirtualNodes[0].Network)
 			access := &c.VirtualNodes[0].HostAccess
 			access.HostPaths = []string{"/var/diary"}
 			access.NFSServers, access.NFSPaths = []string{vmAddress}, []string{vmAddress + ":" + nfsExport + "/open"}

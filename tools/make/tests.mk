@@ -176,7 +176,7 @@ container-image: programs bin/runsc
 	$(call lanes,container,$@)
 
 .PHONY: test-host
-test-host: container-image
+test-host: container-image bin/docker-29/runc
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
 	$(call lanes,host,default) -timeout 90m -v
 

@@ -10,7 +10,7 @@ tar -xf "$1" -C root
 ssh-keygen -q -t ed25519 -N '' -f key
 install -D key.pub root/root/.ssh/authorized_keys
 install "$2/nomad" root/usr/bin
-install -D -t root/root/release "$2"/nomad-kubelet* "$2"/netbridge*
+install -D -t root/root/release "$2"/nomad-kubelet* "$2"/netbridge* "$2/docker-29/runc"
 
 # The files of all container images. The machine cannot reach a registry.
 install -D "$3" image/bin/busybox

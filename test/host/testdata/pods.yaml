@@ -112,3 +112,24 @@ spec:
   containers:
     - {name: a, image: "busybox:1.36", command: [sleep, 1d]}
     - {name: b, image: "busybox:1.36", command: [sleep, 1d]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: users-ROUND, labels: {app: users-ROUND, part: users}}
+spec:
+  hostUsers: false
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: c
+      image: busybox:1.36
+      command: [sh, -c, "echo started | tee /layer /memory/file /diary/users && exec sleep 1d"]
+      resources: {limits: {memory: 64Mi}}
+      securityContext: {procMount: Unmasked}
+      volumeMounts:
+        - {name: diary, mountPath: /diary}
+        - {name: memory, mountPath: /memory}
+        - {name: secret, mountPath: /secret}
+  volumes:
+    - {name: diary, hostPath: {path: /var/diary}}
+    - {name: memory, emptyDir: {medium: Memory}}
+    - {name: secret, secret: {secretName: web-ROUND, defaultMode: 0400}}
