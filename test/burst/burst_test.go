@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +38,9 @@ func TestPages(t *testing.T) {
 func TestPagesServiceCalls(t *testing.T) {
 	t.Setenv("PATH", binDir+":"+os.Getenv("PATH"))
 	out, err := exec.Command("nomad-kubelet", "test", "--kubeconfig", cluster.KubeconfigFile()).CombinedOutput()
-	if err != nil || strings.Count(string(out), "calls Service") != 2 {
+	// The lines about the progress of a slow run also name a step.
+	passed := regexp.MustCompile(`(?m)^ +ok .* calls Service `)
+	if err != nil || len(passed.FindAll(out, -1)) != 2 {
 		t.Errorf("got error %v, want two calls:\n%s", err, out)
 	}
 }
