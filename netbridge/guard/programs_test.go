@@ -57,12 +57,19 @@ func TestRangesMayOverlap(t *testing.T) {
 	r, goal := lab(t), rules()
 	goal.Cluster = prefixes("10.244.3.0/24", "10.245.0.0/16", "10.244.0.0/16", "10.244.0.0/16", "10.245.1.0/24")
 	goal.PodSubnets = prefixes("0.0.0.0/8", "240.0.0.0/4")
+	r.flannel()
 	r.restart(t, goal)
-	for set, want := range map[string]string{clusterSet: "{ 10.244.0.0/15 }", subnetSet: "{ 0.0.0.0/8, 240.0.0.0/4 }"} {
-		if got := r.Run("nft list set ip netbridge " + set); !strings.Contains(got, want) {
-			t.Errorf("got %s, want %s", got, want)
-		}
-		// The guard would not notice this.
+	if out, in := r.sources(t); out != "10.244.1.2" || in != "10.77.1.2" {
+		t.Errorf("the far pod sees %s, the local pod sees %s", out, in)
+	}
+}
+
+// The guard would not notice such a change.
+func TestSetsAreConstant(t *testing.T) {
+	r := lab(t)
+	r.restart(t, clientRules())
+	for _, set := range []string{localSet, selfSet} {
+		r.Run("nft list set ip netbridge " + set)
 		if _, err := r.Try("nft", "flush set ip netbridge "+set); err == nil {
 			t.Errorf("another program can change the set %s", set)
 		}

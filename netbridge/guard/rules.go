@@ -50,27 +50,24 @@ var table = nft.Table{Family: nftables.TableFamilyIPv4, Name: Table}
 
 // The constant sets of the table. The kernel lets no program change them while a rule uses them.
 const (
-	burstSet   = "burst_ranges"   // Burst and Host
-	clusterSet = "cluster_ranges" // Cluster
-	overlaySet = "overlay_ranges" // both of these sets
-	subnetSet  = "pod_subnets"    // PodSubnets
-	allSet     = "all_ranges"     // all of these sets
-	localSet   = "local_ranges"   // Local and VMs
-	selfSet    = "self_pairs"     // see selfPairs
+	localSet = "local_addresses" // each address of Local and VMs
+	selfSet  = "self_pairs"      // the pair "a . a" for each of them, because nftables cannot compare two fields
 )
 
 const src, dst = nft.Source, nft.Destination
 
+// bursts returns the ranges that the pod network itself assigns.
+func (r Rules) bursts() []netip.Prefix { return []netip.Prefix{r.Burst, r.Host} }
+
+// overlay returns the ranges whose addresses all belong to the pod network.
+func (r Rules) overlay() []netip.Prefix { return append(r.bursts(), r.Cluster...) }
+
 // content returns the whole table, except for the set of peers.
 func (r Rules) content() nft.Table {
-	ranges := append([]netip.Prefix{r.Burst, r.Host}, r.Cluster...)
-	local := slices.Concat(r.Local, r.VMs)
+	ranges, local := r.overlay(), slices.Concat(r.Local, r.VMs)
+	all := slices.Concat(ranges, r.PodSubnets)
 	t := table
-	t.Sets = []nft.Set{
-		nft.Ranges(burstSet, r.Burst, r.Host), nft.Ranges(clusterSet, r.Cluster...), nft.Ranges(overlaySet, ranges...),
-		nft.Ranges(subnetSet, r.PodSubnets...), nft.Ranges(allSet, slices.Concat(ranges, r.PodSubnets)...),
-		nft.Ranges(localSet, local...), selfPairs(local),
-	}
+	t.Sets = localSets(local)
 	// For speed, rules that apply to few packets are in separate chains, which most packets never enter.
 	chain := func(name string, rules ...nft.Rule) { t.Chains = append(t.Chains, nft.Chain{Name: name, Rules: rules}) }
 	hook := func(name string, k nftables.ChainType, h *nftables.ChainHook, p nftables.ChainPriority, rules ...nft.Rule) {
@@ -79,9 +76,11 @@ func (r Rules) content() nft.Table {
 	const filter = nftables.ChainTypeFilter
 	raw, mangle := *nftables.ChainPriorityRaw, *nftables.ChainPriorityMangle
 
-	chain("inner", nft.All(src.NotIn(allSet), nft.Drop()))
+	chain("inner", src.Outside(all, nft.Drop())...)
 	chain("outer", r.tunnel()...)
 	chain("clamp", nft.All(nft.To(r.Device), nft.ClampMSS()), nft.All(nft.From(r.Device), nft.ClampMSS()))
+	chain("from_machine", src.Outside(ranges, nft.Masquerade())...)
+	chain("from_local", dst.Outside(ranges, nft.Masquerade())...)
 	hook("nomasq", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10,
 		r.sourceNAT()...)
 	port := nft.Port(unix.IPPROTO_UDP, uint16(r.Port))
@@ -90,7 +89,8 @@ func (r Rules) content() nft.Table {
 	if r.Bridge != "" {
 		// Prevent spoofing. A packet with a source address of the pod network must come from the overlay, the bridge or
 		// the loopback device.
-		arriving = append(arriving, nft.All(fromOutside, src.In(overlaySet), nft.Drop()))
+		chain("from_outside", src.Among(ranges, nft.Drop())...)
+		arriving = append(arriving, nft.All(fromOutside, nft.Jump("from_outside")))
 	}
 	if len(local) > 0 {
 		// A lost client can return with a VM whose address is on another client by now.
@@ -115,16 +115,19 @@ func (r Rules) content() nft.Table {
 		for _, p := range slices.SortedFunc(slices.Values(ranges), netip.Prefix.Compare) {
 			throughOverlay = append(throughOverlay, nft.All(nft.OriginallyTo(p), nft.Return()))
 		}
-		chain("way_back", append(throughOverlay, nft.Mark(overlay.BypassMark))...)
-		bypass := nft.All(dst.In(subnetSet), nft.Reply(), nft.Jump("way_back"))
+		chain("way_back", append(throughOverlay, dst.Among(r.PodSubnets, nft.Mark(overlay.BypassMark))...)...)
+		bypass := nft.All(nft.Reply(), nft.Jump("way_back"))
 		hook("replying", nftables.ChainTypeRoute, nftables.ChainHookOutput, mangle, bypass)
 		// Prevent spoofing, as in the chain "arriving". Only the route shows whether an address belongs to a pod.
+		chain("from_subnet", dst.Among(all, dst.NotLocal(), src.RoutedTo(r.Device), nft.Drop())...)
+		chain("from_underlay", src.Among(r.PodSubnets, nft.Goto("from_subnet"))...)
 		hook("translated", filter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+10, bypass,
-			nft.All(fromOutside, src.In(subnetSet), dst.In(allSet), dst.NotLocal(), src.RoutedTo(r.Device), nft.Drop()))
+			nft.All(fromOutside, nft.Goto("from_underlay")))
 	}
 	hook("leaving", filter, nftables.ChainHookOutput, raw, nft.All(port, nft.NoTrack()))
+	chain("passing", dst.Outside(ranges, nft.Goto("indirect"))...)
 	hook("forwarded", filter, nftables.ChainHookForward, mangle, nft.All(nft.SYN(), nft.Jump("clamp")),
-		nft.All(port, dst.NotIn(overlaySet), nft.Goto("indirect")))
+		nft.All(port, nft.Goto("passing")))
 	t.Chains = append(t.Chains, r.nameServerChains()...)
 	if len(r.VMs) > 0 {
 		t.Chains = append(t.Chains, r.quietChain())
@@ -143,42 +146,44 @@ const serviceMark = 1 << 14
 // The last rule is needed when the machine itself connects to a Service. The kernel chooses the source address before
 // DNAT, so it chooses the machine's real address. Peers would reject that address.
 func (r Rules) sourceNAT() []nft.Rule {
-	keep := func(from, to string) nft.Rule { return nft.All(src.In(from), dst.In(to), nft.KeepSource()) }
 	rules := []nft.Rule{nft.All(nft.Marked(serviceMark), nft.Return())}
+	keep := func(from, to []netip.Prefix, only ...nft.Rule) {
+		for _, rest := range dst.Among(to, nft.All(only...), nft.KeepSource()) {
+			rules = append(rules, src.Among(from, rest)...)
+		}
+	}
 	if len(r.Local) > 0 {
 		// Masquerade packets that a pod sends to itself through a Kubernetes Service (hairpin). kube-proxy cannot
 		// masquerade them: our source NAT rules run before kube-proxy's, and a connection gets only one source NAT.
 		rules = append(rules, nft.All(nft.Redirected(), nft.PairIn(selfSet), nft.Masquerade()))
 	}
-	rules = append(rules, keep(burstSet, overlaySet))
-	if len(r.Cluster) > 0 {
-		rules = append(rules, keep(clusterSet, burstSet))
+	keep(r.bursts(), r.overlay())
+	keep(r.Cluster, r.bursts())
+	rules = append(rules, nft.All(nft.To(r.Device), src.Local(), nft.Jump("from_machine")))
+	if r.Bridge != "" {
+		keep(r.bursts(), r.PodSubnets, nft.To(r.Device)) // the other addresses belong to machines
+	} else {
+		keep(r.bursts(), r.PodSubnets)
 	}
-	rules = append(rules, nft.All(nft.To(r.Device), src.NotIn(overlaySet), src.Local(), nft.Masquerade()))
-	if len(r.PodSubnets) > 0 {
-		toPod := keep(burstSet, subnetSet)
-		if r.Bridge != "" {
-			toPod = nft.All(nft.To(r.Device), toPod) // the other addresses belong to machines
-		}
-		rules = append(rules, toPod, keep(subnetSet, burstSet))
-	}
+	keep(r.PodSubnets, r.bursts())
 	if len(r.Local) > 0 {
-		rules = append(rules, nft.All(src.In(localSet), dst.NotIn(overlaySet), nft.Masquerade()))
+		rules = append(rules, nft.All(src.In(localSet), nft.Jump("from_local")))
 	}
 	return rules
 }
 
-// selfPairs returns an nftables set with the pair "a . a" for each address a in the ranges. A rule uses the set to
-// match packets whose source equals their destination, because nftables cannot compare two fields.
-func selfPairs(ranges []netip.Prefix) nft.Set {
+// localSets returns localSet and selfSet.
+func localSets(ranges []netip.Prefix) []nft.Set {
 	pair := nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeIPAddr)
-	s := nft.Set{Set: nftables.Set{Name: selfSet, KeyType: pair, Constant: true}}
+	local := nft.Set{Set: nftables.Set{Name: localSet, KeyType: nftables.TypeIPAddr, Constant: true}}
+	self := nft.Set{Set: nftables.Set{Name: selfSet, KeyType: pair, Constant: true}}
 	for _, p := range ranges {
 		for a := p.Addr(); p.Contains(a); a = a.Next() {
-			s.Elements = append(s.Elements, nftables.SetElement{Key: slices.Repeat(a.AsSlice(), 2)})
+			local.Elements = append(local.Elements, nftables.SetElement{Key: a.AsSlice()})
+			self.Elements = append(self.Elements, nftables.SetElement{Key: slices.Repeat(a.AsSlice(), 2)})
 		}
 	}
-	return s
+	return []nft.Set{local, self}
 }
 
 // tunnel returns the rules for incoming tunnel packets. They drop packets from machines that are not peers, because

@@ -53,6 +53,21 @@ func (f Field) Within(p netip.Prefix) Rule {
 	return append(f.Load(1), mask(net.CIDRMask(p.Bits(), 32)), compare(expr.CmpOpEq, p.Masked().Addr().AsSlice()))
 }
 
+// Among returns a rule for each IPv4 range, which matches its addresses and continues with rest.
+func (f Field) Among(ranges []netip.Prefix, rest ...Rule) (rules []Rule) {
+	for _, p := range ranges {
+		if p.IsValid() && p.Addr().Is4() {
+			rules = append(rules, All(f.Within(p), All(rest...)))
+		}
+	}
+	return rules
+}
+
+// Outside returns the rules of a chain that applies action to the addresses outside all ranges.
+func (f Field) Outside(ranges []netip.Prefix, action Rule) []Rule {
+	return append(f.Among(ranges, Return()), action)
+}
+
 // Local matches the addresses of this machine.
 func (f Field) Local() Rule { return f.local(expr.CmpOpEq) }
 

@@ -1,12 +1,8 @@
 package nftrule
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-	"net/netip"
-	"slices"
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
@@ -38,6 +34,8 @@ type Chain struct {
 }
 
 // Write creates or replaces the table in one transaction. Connections keep their state and their NAT.
+//
+// The table must have no set of intervals: on Linux 6.18, the first packets find such a set empty. Use [Field.Among].
 func (t Table) Write() error {
 	err := Commit(func(c *nftables.Conn) (err error) {
 		table := &nftables.Table{Family: t.Family, Name: t.Name}
@@ -75,29 +73,4 @@ func (t Table) Delete() (bool, error) {
 		return false, fmt.Errorf("delete nftables table %s: %w", t.Name, err)
 	}
 	return err == nil, nil
-}
-
-// Ranges returns a constant set of IPv4 ranges. They may overlap. Other ranges are left out, as they match no packet.
-func Ranges(name string, ranges ...netip.Prefix) Set {
-	var bounds []uint64 // of each interval, the first address and the one after the last
-	for _, p := range slices.SortedFunc(slices.Values(ranges), netip.Prefix.Compare) {
-		if !p.IsValid() || !p.Addr().Is4() {
-			continue
-		}
-		first := uint64(binary.BigEndian.Uint32(p.Masked().Addr().AsSlice()))
-		end := first + 1<<(32-p.Bits())
-		if last := len(bounds) - 1; last > 0 && first <= bounds[last] {
-			bounds[last] = max(bounds[last], end)
-		} else {
-			bounds = append(bounds, first, end)
-		}
-	}
-	s := Set{Set: nftables.Set{Name: name, KeyType: nftables.TypeIPAddr, Constant: true, Interval: true}}
-	for i, b := range bounds {
-		if b <= math.MaxUint32 { // an interval up to the highest address has no end
-			key := binary.BigEndian.AppendUint32(nil, uint32(b))
-			s.Elements = append(s.Elements, nftables.SetElement{Key: key, IntervalEnd: i%2 == 1})
-		}
-	}
-	return s
 }
