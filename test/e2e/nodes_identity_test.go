@@ -81,7 +81,9 @@ func (f clientNodes) testTurnOn(t *testing.T, ns string) {
 	if got := f.kubectl(t, "-n", ns, "exec", "next", "--", "cat", "/data/file"); got != "kept\n" {
 		t.Errorf("the new pod reads %q", got)
 	}
-	if got := f.kubectl(t, "get", "pv", "-o=jsonpath={.items[*].metadata.name} {.items[*].status.phase}"); got !=
+	// The namespace of the step before may still have a volume.
+	own := `{.items[?(@.spec.claimRef.namespace=="` + ns + `")]`
+	if got := f.kubectl(t, "get", "pv", "-o=jsonpath="+own+".metadata.name} "+own+".status.phase}"); got !=
 		volume+" Bound" {
 		t.Errorf("got the volumes %s, want only %s, which is bound", got, volume)
 	}
