@@ -73,6 +73,8 @@ func (d Device) Send(p Packet, id uint16) {
 		inner[12], inner[15], inner[19] = 1, 20, 1 // INIT
 	case unix.IPPROTO_ICMP:
 		inner[0], inner[1] = 8, 0 // echo request
+		// The identifier tells connections apart. Linux 6.18 drops the second of two queued packets that begin the same one.
+		order.PutUint16(inner[4:], p.From.Port())
 	}
 	if _, err := unix.Write(d.fd, b); err != nil {
 		d.t.Error(err)
