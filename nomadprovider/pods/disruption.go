@@ -63,6 +63,8 @@ func cannotRepeat(containers podview.View, client string) disruption {
 	const forbidden = ", and restartPolicy Never forbids to run the init containers again"
 	inKernel := func(k *podview.Container) bool { return k.Run.Kernel != "" }
 	switch {
+	case containers.Any(func(k *podview.Container) bool { return inKernel(k) && (k.State == podview.Running || k.Record.Pending) }):
+		return disruption{} // its exit is on the way, and tells whether the pod is at fault
 	case containers.Any(func(k *podview.Container) bool { exit, _ := k.LastExit(); return inKernel(k) && exit.OOMKilled }):
 		return disruption{reasonEvicted, "The pod has exceeded its memory limit" + forbidden, true}
 	case containers.Any(inKernel):
@@ -102,7 +104,8 @@ func (c *Controller) disruptionOf(p *pass) (d disruption) {
 		return because(reasonNetworkLost, fmt.Sprintf(
 			"The pod has lost its network, because Docker or the machine of client %s has restarted", a.NodeName))
 	case repeat == podview.RepeatForbidden:
-		return cannotRepeat(p.containers, a.NodeName)
+		view, _, _ := c.statusView(p)
+		return cannotRepeat(view, a.NodeName)
 	case c.vanished(p):
 		return because(reasonAllocLost, fmt.Sprintf("Client %s no longer has the containers of allocation %s, "+
 			"for example because Kubernetes and Nomad were restored to a time before their end", a.NodeName, a.ID))

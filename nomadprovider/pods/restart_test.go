@@ -47,3 +47,38 @@ func TestRepeatInit(t *testing.T) {
 		t.Errorf("got %+v for an init container that must not run again", d)
 	}
 }
+
+// The loss of a pod's kernel can be known before the end of the container that has used up the memory.
+func TestLostKernelAwaitsExits(t *testing.T) {
+	r := newFixture(t)
+	r.Fleet.AgentConnected = func(string) bool { return true }
+	pod := r.pod(func(p *corev1.Pod) {
+		p.Spec.RestartPolicy = corev1.RestartPolicyNever
+		p.Spec.InitContainers = []corev1.Container{
+			{Name: "init", Image: "img"}, {Name: "side", Image: "img", RestartPolicy: new(corev1.ContainerRestartPolicyAlways)},
+		}
+	})
+	var side agentapi.Run
+	side.Start("1", 0, epoch)
+	side.Kernel, side.Rebooted = "lost", true
+	first := side
+	first.End("", epoch)
+	first.Last().Code, first.Rule.Once = new(int32(0)), true
+	r.runs["init-a1"], r.runs["side-a1"], r.runs["web-a1"] = first, side, agentapi.Run{}
+	states := tasks{"init": ended(0, epoch, epoch), "side": running(0, epoch), "web": running(0, epoch)}
+	want := func(when, reason string) {
+		t.Helper()
+		if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.reason != reason {
+			t.Errorf("%s: got %+v, want the reason %q", when, d, reason)
+		}
+	}
+	want("before the exit", "")
+	states["side"] = crashed(137, 1, epoch, epoch.Add(second))
+	want("with only Nomad's exit", "")
+	r.clock.Step(agentTimeout)
+	want("with a silent agent", reasonNetworkLost)
+	side.End("", epoch.Add(second))
+	side.Last().OOMKilled = true
+	r.runs["side-a1"] = side
+	want("with the agent's exit", reasonEvicted)
+}
