@@ -288,7 +288,9 @@ func (b *testbed) machine(ns *netlab.NS, id fabric.ID, ep netip.Addr, changes ..
 	b.t.Cleanup(func() {
 		h.kill()
 		h.killWireGuard()
-		_ = os.Remove(h.wireguardSocket()) // if it exists
+		if h.device != "nb0" { // that socket is the machine's, and its process would end without it
+			_ = os.Remove(h.wireguardSocket()) // if it exists
+		}
 		if b.t.Failed() {
 			out, _ := os.ReadFile(h.log.Name())
 			lines := strings.Split(string(out), "\n")
