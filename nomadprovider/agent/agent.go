@@ -97,7 +97,9 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		Docker: docker, Logs: podlogs.System, Version: version, Log: log, Allocations: allocations,
 		runs: newRuns(podruns.System, allocations, docker, log),
 	}
-	if a.runs.Nomad, err = registrylogin.FindNomad(); err != nil {
+	if a.runs.Nomad, err = registrylogin.FindNomad(); errors.Is(err, registrylogin.ErrEnded) {
+		return fmt.Errorf("read Nomad's configuration: %w; Nomad will restart the agent", err)
+	} else if err != nil {
 		log.Warn("finding the Nomad client's registry logins and CNI plugins failed", "error", err)
 	}
 	a.runs.Images.OwnLogins = ownLogins(a.runs.Nomad, log)

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -31,20 +32,30 @@ type Nomad struct {
 	Env []string
 }
 
+// ErrEnded means that Nomad has stopped too early for [FindNomad]. A task that exits is started again by the next one.
+var ErrEnded = errors.New("the Nomad client that has started this task has ended")
+
 // FindNomad returns the Nomad client that has started this process as a task.
 func FindNomad() (Nomad, error) {
+	missing := errors.New("no parent process is a Nomad agent")
 	for pid := fmt.Sprint(os.Getppid()); pid != "0"; {
 		proc := filepath.Join("/proc", pid)
 		if args := fields(filepath.Join(proc, "cmdline")); len(args) > 1 && args[1] == "agent" {
+			env := fields(filepath.Join(proc, "environ"))
 			dir, err := os.Readlink(filepath.Join(proc, "cwd"))
-			return Nomad{Configs: configFlags(args[2:]), Dir: dir, Env: fields(filepath.Join(proc, "environ"))}, err
+			if errors.Is(err, fs.ErrNotExist) {
+				err = ErrEnded
+			}
+			return Nomad{Configs: configFlags(args[2:]), Dir: dir, Env: env}, err
+		} else if len(args) > 1 && args[1] == "executor" {
+			missing = ErrEnded // only a Nomad agent starts an executor
 		}
 		status, _ := os.ReadFile(filepath.Join(proc, "status")) // empty if the process has ended
 		_, parent, _ := strings.Cut(string(status), "\nPPid:\t")
 		parent, _, _ = strings.Cut(parent, "\n")
 		pid = cmp.Or(parent, "0")
 	}
-	return Nomad{}, errors.New("no parent process is a Nomad agent")
+	return Nomad{}, missing
 }
 
 // fields returns the strings in a file of /proc, or nothing if it is unreadable.
