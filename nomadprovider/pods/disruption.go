@@ -63,8 +63,10 @@ func cannotRepeat(containers podview.View, client string) disruption {
 	const forbidden = ", and restartPolicy Never forbids to run the init containers again"
 	inKernel := func(k *podview.Container) bool { return k.Run.Kernel != "" }
 	switch {
-	case containers.Any(func(k *podview.Container) bool { return inKernel(k) && (k.State == podview.Running || k.Record.Pending) }):
-		return disruption{} // its exit is on the way, and tells whether the pod is at fault
+	case containers.Any(func(k *podview.Container) bool {
+		return inKernel(k) && (k.State == podview.Running || k.Record.Pending)
+	}):
+		return disruption{} // only its exit, which is on the way, shows who is at fault
 	case containers.Any(func(k *podview.Container) bool { exit, _ := k.LastExit(); return inKernel(k) && exit.OOMKilled }):
 		return disruption{reasonEvicted, "The pod has exceeded its memory limit" + forbidden, true}
 	case containers.Any(inKernel):
