@@ -29,7 +29,7 @@ func report(byNode map[string]results, reasons []reason) string {
 ` + generated + `
 
 These are the results of the upstream Kubernetes e2e suite on a virtual node and, for comparison, on a real kubelet with
-containerd (the control). Both run on the same machine, each as the only node of its own cluster. For sig-node,
+containerd (the control). Each runs on one machine, as the only node of its own cluster. For sig-node,
 sig-network, NetworkPolicy and user namespaces, each cluster has both nodes in one [pod network](../network/setup.md),
 and the suite's pods run only on the node under test. Both nodes use the same images, which are built on the machine to
 match the upstream ones. During the test, the virtual node has no taints and allows host access. The specs are grouped
@@ -70,8 +70,7 @@ func specList(byNode map[string]results) string {
 func writeTotals(b *strings.Builder, byNode map[string]results) {
 	b.WriteString("| node | specs | date | passed | failed | skipped | minutes | kubelet | runtime |\n" +
 		"|---|---|---|---|---|---|---|---|---|\n")
-	commands := []string{}
-	var machine software
+	var commands, machines []string
 	for _, node := range []string{virtualNode, controlNode} {
 		for _, name := range slices.Sorted(maps.Keys(byNode[node])) {
 			s := byNode[node][name]
@@ -81,14 +80,15 @@ func writeTotals(b *strings.Builder, byNode map[string]results) {
 			if line := name + ": " + s.Command; !slices.Contains(commands, line) {
 				commands = append(commands, line)
 			}
-			machine = s.Software
+			machines = append(machines, fmt.Sprintf("%d cores, Linux %s", s.Software.Cores, s.Software.Kernel))
 		}
 	}
 	if len(commands) == 0 {
 		b.WriteString("\nThere are no results yet.\n")
 		return
 	}
-	fmt.Fprintf(b, "\n%d cores, Linux %s.\n\n", machine.Cores, machine.Kernel)
+	slices.Sort(machines)
+	fmt.Fprintf(b, "\n%s.\n\n", strings.Join(slices.Compact(machines), ", or "))
 	for _, line := range commands {
 		fmt.Fprintf(b, "    %s\n", line)
 	}
