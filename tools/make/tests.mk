@@ -80,7 +80,7 @@ compile-race:
 
 # CONTRIBUTING.md says which test belongs into which of these lanes.
 E2E_PARTS := e2e-alone e2e-quiet e2e-pods e2e-heavy e2e-long e2e-fleet e2e-clusters e2e-storage e2e-upgrade e2e-scale
-e2e = PATH="$(CURDIR)/bin:$$PATH" tools/test/apart.sh $(call lanes,e2e,$1) $(KEEP_E2E)
+e2e = PATH="$(CURDIR)/bin:$$PATH" $(call lanes,e2e,$1) $(KEEP_E2E)
 LAST_RELEASE := .dev/released/$(lastword $(RELEASED))/bin/nomad-kubelet
 
 .PHONY: test-e2e $(E2E_PARTS) last-release

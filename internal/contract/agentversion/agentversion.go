@@ -36,7 +36,7 @@ const (
 	Strays        = 6 // kills containers that Nomad has given up
 	Reservations  = 6 // keeps those of claims
 
-	// Since the fourth release
+	// The fifth release
 	KeptAddress = 7 // gives a guest the address that its VM keeps
 	PodKernels  = 7 // has the keeper
 	Namespaces  = 7 // jobs of layout 3
