@@ -134,8 +134,8 @@ func TestDemo(t *testing.T) {
 				out = strings.ReplaceAll(out, name, "")
 			}
 		}
-		for _, left := range []string{"nb0", "nbr0", "nkwire", "nknode", "nkdev", "netbridge", "kube-proxy", "10.77.",
-			"10.244."} {
+		for _, left := range []string{"nb0", "nbr0", "nkwire", "nknode", "nkdev", "nkfence", "netbridge", "kube-proxy",
+			"10.77.", "10.244."} {
 			if strings.Contains(out, left) {
 				t.Errorf("%s were not removed completely:\n%s", what, out)
 			}

@@ -1,7 +1,7 @@
 # Benchmarks
 
 # $(call bench,PACKAGE,MINUTES,PATTERN) runs benchmarks with a time limit.
-bench = $(GO) test -count=1 -timeout $2m ./test/$1 -run '^$$' -bench $3
+bench = $(APART) $(GO) test -count=1 -timeout $2m ./test/$1 -run '^$$' -bench $3
 BENCH_ONCE := $(addprefix bench-,fleet autoscale move vm-copy kubelet scale churn burst)
 .PHONY: bench $(BENCH_ONCE) bench-memory bench-network
 
@@ -31,7 +31,7 @@ $(BENCH_ONCE): programs
 NETWORK_MEMORY = $(call bench,bench/network,20,Memory) -benchtime 1x \
 	-figures $(CURDIR)/.dev/bench-network-memory.json $(BENCH_FLAGS)
 bench-memory: programs ## Run the agent and netbridge within the memory limits of their jobs (as root, 6 minutes)
-	tools/test/apart.sh $(call bench,bench/memory,20,.) -benchtime 1x
+	$(call bench,bench/memory,20,.) -benchtime 1x
 	$(NETWORK_MEMORY)
 
 bench-network: programs network-programs ## Compare the pod network with others (as root, 15 minutes)

@@ -8,7 +8,7 @@ NODE ?= both
 # The number of specs that run at the same time.
 PROCS ?= 6
 # FOCUS and SKIP are regular expressions of specs. They replace the default selection.
-CONFORMANCE = $(GO) run ./test/conformance -sig=$(SIG) -node=$(NODE) -procs=$(PROCS) \
+CONFORMANCE = $(APART) $(GO) run ./test/conformance -sig=$(SIG) -node=$(NODE) -procs=$(PROCS) \
 	$(if $(FOCUS),-focus='$(FOCUS)') $(if $(SKIP),-skip='$(SKIP)')
 CONFORMANCE_BINS = programs suite $(if $(filter node network netpol userns,$(SIG)),network-programs)
 
@@ -28,7 +28,7 @@ conformance-short: programs suite ## Run a few specs on a virtual node, which mu
 CLASS ?= nomad-host-volume shared
 .PHONY: conformance-storage
 conformance-storage: programs storage-programs suite-programs ## Run the external storage suite (as root) [CLASS= FOCUS=]
-	code=0; for class in $(CLASS); do tools/test/apart.sh $(CONFORMANCE) -class=$$class || code=1; done; exit $$code
+	code=0; for class in $(CLASS); do $(CONFORMANCE) -class=$$class || code=1; done; exit $$code
 
 .PHONY: conformance-docs
 conformance-docs: ## Write docs/reference/conformance.md from the results in test/conformance/results

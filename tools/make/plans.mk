@@ -56,7 +56,7 @@ $(PLANS): plan-%: programs
 		$(if $(filter-out short,$*),storage-programs)
 	@LANES=$(LANES) GOTEST='bin/built/gotestsum --format=testname --' LOGS=.dev/test-logs/$* \
 		PART_MAKE='$(MAKE_COMMAND) --no-print-directory -o programs -o network-programs -o storage-programs -o packages' \
-		tools/test/lanes.sh $(PLAN_$*)
+		tools/test/fence.sh tools/test/lanes.sh $(PLAN_$*)
 
 test-long: plan-long ## Run the longest tests of the installation and of VMs (as root, not in CI)
 test-outside: ## Run all tests outside CI that have not passed on this commit, which takes many hours (as root)

@@ -7,12 +7,14 @@ TEST = $(GOTEST) -vet=off
 export TEST_EVERYTHING := 1
 # The factor for the time limits of waits.
 PATIENCE ?= 3
+# This keeps a command with clusters away from the state of other clusters, and its packets on the machine.
+APART := tools/test/fence.sh tools/test/apart.sh
 # $(call lanes,PACKAGE,LANE...) runs the tests of a package that are in these lanes.
-lanes = tools/test/lane.sh test/$1 '$2' $(TEST) -count=1 -timeout 40m ./test/$1 -patience=$(PATIENCE) -run {} \
-	$(TEST_FLAGS)
+lanes = $(APART) tools/test/lane.sh test/$1 '$2' $(TEST) -count=1 -timeout 40m ./test/$1 -patience=$(PATIENCE) \
+	-run {} $(TEST_FLAGS)
 
 # Programs and data that work with these commits must work with all later ones (docs/reference/compatibility.md).
-RELEASED := 4a4fb34 070bbc32 dff97a3a 225e771f
+RELEASED := 4a4fb34 070bbc32 dff97a3a 225e771f f51d8890
 DASHBOARD := deploy/kubernetes/monitoring/dashboard.json
 
 # The packages that make check covers on macOS.
@@ -99,7 +101,7 @@ e2e-storage: storage-programs
 	$(call e2e,$@) -shared=false -parallel 4
 e2e-upgrade: last-release network-programs
 	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin OLD_NETBRIDGE=$(CURDIR)/$(dir $(LAST_RELEASE))netbridge \
-		tools/test/apart.sh $(call lanes,netbridge,$@)
+		$(call lanes,netbridge,$@)
 	E2E_RELEASED=$(CURDIR)/$(LAST_RELEASE) $(call e2e,$@) -shared=false
 last-release: $(LAST_RELEASE)
 e2e-scale:
@@ -148,7 +150,7 @@ test-apps: ## Install charts of PostgreSQL with Patroni, nginx and Redis, and di
 test-apps-short: ## Only install Patroni, and turn off the client of its primary
 test-apps-short: TEST_FLAGS = -run TestPatroni/death
 test-apps test-apps-short: programs bin/helm
-	tools/test/apart.sh $(call lanes,apps,default)
+	$(call lanes,apps,default)
 
 .PHONY: test-monitoring
 test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Prometheus, OpenTelemetry and metrics-server
@@ -156,11 +158,11 @@ test-monitoring: programs bin/metrics-server $(MONITORING) ## Test with Promethe
 
 .PHONY: test-autoscale
 test-autoscale: programs bin/runsc bin/autoscaler bin/prometheus ## Scale a pool with the Nomad Autoscaler (as root, not in CI)
-	tools/test/apart.sh $(call lanes,autoscale,default) -v
+	$(call lanes,autoscale,default) -v
 
 .PHONY: test-outage
 test-outage: programs ## Run the chaos test, and stop nomad-kubelet for five minutes (not in CI)
-	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
+	PATH="$(CURDIR)/bin:$$PATH" E2E_RESTARTS=6 $(APART) $(GO) test -count=1 -timeout 30m ./test/e2e -run TestChaos
 
 CHAOS = $(call e2e,e2e-fleet) -shared=false -timeout 45m -v -long
 .PHONY: test-chaos
@@ -199,7 +201,8 @@ test-cni: packages bin/cni ## Run the CNI CHECK of newer Nomad versions with cur
 .PHONY: dashboard
 dashboard: programs $(MONITORING) ## Generate the dashboard, test it, and draw docs/operate/dashboard.png from the test's data
 	$(GO) -C tools/dashboard run . >$(DASHBOARD)
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -count=1 ./test/e2e -run TestMonitoring -panels=$(CURDIR)/bin/panels.json
+	PATH="$(CURDIR)/bin:$$PATH" $(APART) $(GO) test -count=1 ./test/e2e -run TestMonitoring \
+		-panels=$(CURDIR)/bin/panels.json
 	$(GO) -C tools/dashboard run ./draw <bin/panels.json >docs/operate/dashboard.png
 
 .PHONY: test-install test-consul test-recovery test-two-nomads test-clusters install-demo install-short install-steps

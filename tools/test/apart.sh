@@ -6,7 +6,7 @@ set -eu
 own=$(mktemp -d)
 trap 'rm -rf "$own"' EXIT
 unshare --mount --propagation slave sh -ec '
-	for dir in /run/netns /run/nomad-kubelet /var/lib/nomad-kubelet /var/log/pods; do
+	for dir in /run/netns /run/nomad-kubelet /run/wireguard /var/lib/nomad-kubelet /var/log/pods; do
 		mkdir -p $dir "$0$dir"
 		mount --bind "$0$dir" $dir
 	done

@@ -150,6 +150,9 @@ func Up(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.prepareServices(ctx); err != nil {
 		return c, err
 	}
+	if err := c.fence().table().Write(); err != nil {
+		c.printf("WARNING: packets for the cluster's addresses can leave this machine: %v", err)
+	}
 	if opts.PodNetwork {
 		if err := c.startConsul(ctx); err != nil {
 			return c, err

@@ -69,6 +69,7 @@ func (c *Cluster) Down(ctx context.Context) error {
 		c.clearSandboxes(allocations)
 	}
 	try(c.clearOnPremNode())
+	try(c.fence().remove())
 	if c.ownNomad() {
 		c.clearShared()
 	}

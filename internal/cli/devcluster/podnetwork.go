@@ -19,6 +19,7 @@ const (
 	clusterCIDR   = "10.244.0.0/16"
 	onPremPodCIDR = "10.244.1.0/24"
 	burstCIDR     = "10.77.0.0/16"
+	hostCIDR      = "10.78.0.0/20"
 	clusterDNS    = "10.96.0.10"
 	nodeLocalDNS  = "169.254.20.53" // the name server of pods on Nomad
 	clusterDomain = "cluster.local"

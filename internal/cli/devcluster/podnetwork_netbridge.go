@@ -48,7 +48,7 @@ func (c *Cluster) consulCommand() (command, error) {
 // setFabric writes the pod network's settings to Consul. relay is the ID of the relay, or empty.
 func (c *Cluster) setFabric(ctx context.Context, relay string) error {
 	values := map[string]any{
-		"clusterCIDRs": []string{clusterCIDR}, "serviceCIDR": serviceCIDR, "burstCIDR": burstCIDR,
+		"clusterCIDRs": []string{clusterCIDR}, "serviceCIDR": serviceCIDR, "burstCIDR": burstCIDR, "hostCIDR": hostCIDR,
 		"dns": map[string]any{"domain": clusterDomain, "servers": []string{c.onPremAddress().String()}},
 	}
 	if c.opts.PodsInMachineSubnet {
