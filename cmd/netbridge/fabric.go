@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -11,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
@@ -83,6 +86,12 @@ func newFabricCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			// A running fabric keeps the name of its device. SetSettings reports the other errors.
+			old, err := r.Settings(cmd.Context())
+			if errors.Is(err, registry.ErrNoSettings) {
+				old.NodeDevice = nodedevice.Skipped
+			}
+			s.NodeDevice = cmp.Or(s.NodeDevice, old.NodeDevice)
 			return r.SetSettings(cmd.Context(), s)
 		},
 	}

@@ -111,6 +111,7 @@ type Agent struct {
 	// saved is what the agent has last written to the peers file.
 	saved     peers.State
 	backend   overlay.Backend
+	device    string // the name of the backend's device
 	stopWatch context.CancelFunc
 	// stopPods ends the watch of the pods' addresses. It is nil if there is no watch.
 	stopPods context.CancelFunc
@@ -134,6 +135,11 @@ type Agent struct {
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	// The next steps can wait for Nomad, for the API server, or for another agent.
+	file := filepath.Join(a.Config.StateDir, peersFile)
+	if last, _ := peers.Load(file, a.Config.Fabric, peers.LastID(file)); last != nil {
+		a.setUnreachable(last.Settings)
+	}
 	if err := a.prepare(ctx); err != nil {
 		return err
 	}
@@ -145,7 +151,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := a.serve(ctx); err != nil {
 		return err
 	}
-	known, err := peers.Load(filepath.Join(a.Config.StateDir, peersFile), a.Config.Fabric, a.id)
+	known, err := peers.Load(file, a.Config.Fabric, a.id)
 	switch {
 	case err != nil:
 		a.Log.Error("reading the peers file failed", "error", err)
@@ -154,6 +160,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		a.view.Start(known.Peers)
 		a.findLocalVMs() // before the enforcer closes the addresses that it does not know
 		a.Log.Info("using the peers file until "+a.storeName()+" answers", "peers", len(known.Peers))
+		a.confirmDevice(ctx)
 		a.setupBackend(ctx)
 	}
 	a.configureDNS(ctx)

@@ -19,11 +19,11 @@ import (
 const keyFile = "wireguard.key"
 
 // newBackend returns the VXLAN or the WireGuard backend, as the pod network's settings specify.
-func (a *Agent) newBackend() (overlay.Backend, error) {
+func (a *Agent) newBackend(device string) (overlay.Backend, error) {
 	s, own := a.state.Settings, a.state.Own
 	if s.Backend != fabric.BackendWireGuard {
 		return vxlan.New(vxlan.Config{
-			Name: a.Config.Device, VNI: s.VNI, Port: s.Port, Endpoint: a.endpoint, Host: own.Host,
+			Name: device, VNI: s.VNI, Port: s.Port, Endpoint: a.endpoint, Host: own.Host,
 			MAC: a.id.MAC(), MTU: own.MTU,
 		}, a.Log.Named("vxlan"))
 	}
@@ -32,14 +32,14 @@ func (a *Agent) newBackend() (overlay.Backend, error) {
 		return nil, err
 	}
 	return wireguard.New(wireguard.Config{
-		Name: a.Config.Device, Key: key, Port: s.Port, Endpoint: a.endpoint, Host: own.Host, MTU: own.MTU,
+		Name: device, Key: key, Port: s.Port, Endpoint: a.endpoint, Host: own.Host, MTU: own.MTU,
 	}, a.Log.Named("wireguard"))
 }
 
 // checkPort returns an error if another program, such as the cluster's CNI plugin, uses the overlay's UDP port. If the
 // agent used the same port, its firewall rules would drop that program's packets.
 func checkPort(device string, port int) error {
-	if _, err := net.InterfaceByName(device); err == nil {
+	if hasDevice(device) {
 		return nil // the agent's own device uses the port
 	}
 	socket, err := net.ListenUDP("udp4", &net.UDPAddr{Port: port})

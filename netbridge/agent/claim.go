@@ -82,7 +82,12 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 	if c.settings, c.err = a.registry.Settings(ctx); c.err != nil {
 		return c
 	}
-	if c.err = checkPort(a.Config.Device, c.settings.Port); c.err != nil {
+	a.setUnreachable(c.settings)
+	device := a.Config.OverlayDevice(c.settings)
+	if former := formerDevice(device, c.settings.HostCIDR); former != nil {
+		device = former.Attrs().Name
+	}
+	if c.err = checkPort(device, c.settings.Port); c.err != nil {
 		return c
 	}
 	q := registry.Request{ID: a.id, Settings: c.settings, Endpoint: a.endpoint, HeldHost: own.Host,

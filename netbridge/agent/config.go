@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
@@ -37,10 +38,13 @@ type Config struct {
 	Socket string `json:"socket,omitempty"`
 	// MetricsAddress is the address that serves Prometheus metrics at /metrics, or "none".
 	MetricsAddress string `json:"metricsAddress,omitempty"`
-	// Device is the name of the overlay device.
+	// Device is the name of the overlay device. On a Kubernetes node, the default is nodeDevice of the fabric.
 	Device    string `json:"device,omitempty"`
 	LogLevel  string `json:"logLevel,omitempty"`
 	LogFormat string `json:"logFormat,omitempty"`
+
+	// defaultDevice is true if Complete has set Device.
+	defaultDevice bool
 }
 
 // Node describes this machine.
@@ -101,7 +105,9 @@ func (c *Config) Complete() {
 	config.SetDefault(&c.StateDir, "/var/lib/netbridge")
 	config.SetDefault(&c.Socket, "/run/netbridge/agent.sock")
 	config.SetDefault(&c.MetricsAddress, "127.0.0.1:9477")
-	config.SetDefault(&c.Device, "nb0")
+	if c.Device == "" {
+		c.Device, c.defaultDevice = nodedevice.Plain, true
+	}
 	config.SetDefault(&c.Watch.Parts, 1)
 	config.SetDefault(&c.LogLevel, "info")
 	config.SetDefault(&c.LogFormat, "text")

@@ -15,10 +15,7 @@ import (
 // behind the relay, and goalOf also returns an error.
 func goalOf(st peers.State) (g overlay.Goal, err error) {
 	s := st.Settings
-	g.Unreachable = []netip.Prefix{s.BurstCIDR, s.HostCIDR}
-	if st.ID.Kind() == fabric.KindNomad {
-		g.Unreachable = append(g.Unreachable, s.ClusterCIDRs...)
-	}
+	g.Unreachable = unreachableRanges(s, st.ID.Kind())
 	relay, hasRelay := st.Peers[s.Relay.ID]
 	if s.Relay.ID != "" && s.Relay.ID != st.ID && !hasRelay {
 		err = fmt.Errorf("the relay %s is not in the network: start its agent, or change relay of the fabric", s.Relay.ID)

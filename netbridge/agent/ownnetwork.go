@@ -45,7 +45,7 @@ func (a *Agent) keepOwnNetwork(g *overlay.Goal) error {
 		a.refusedPods = nil
 		return nil
 	}
-	own, err := ownnetwork.Read(a.state.Servers, a.Config.Device, a.Config.CNI.Bridge)
+	own, err := ownnetwork.Read(a.state.Servers, a.device, a.Config.CNI.Bridge)
 	if relay := a.state.Settings.Relay.Endpoint; relay.IsValid() {
 		own.Needed[relay.Addr()] = "the relay"
 	}

@@ -19,7 +19,8 @@ import (
 
 // setupBackend creates the backend that the settings select, and watches the changes of its device.
 func (a *Agent) setupBackend(ctx context.Context) {
-	b, err := a.newBackend()
+	device := a.Config.OverlayDevice(a.state.Settings)
+	b, err := a.newBackend(device)
 	if err != nil {
 		a.setProblem("backend", err)
 		return
@@ -29,7 +30,7 @@ func (a *Agent) setupBackend(ctx context.Context) {
 	}
 	watchCtx, cancel := context.WithCancel(ctx)
 	a.setProblem("backend", b.Watch(watchCtx, func(what string) { notify(a.networkChanged, what) }))
-	a.backend, a.stopWatch = b, cancel
+	a.backend, a.device, a.stopWatch = b, device, cancel
 }
 
 // reconcile updates the device, routes and rules of this machine. With verifyRules, it also checks
@@ -38,6 +39,9 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 	if a.backend == nil {
 		a.publish(overlay.Goal{}, nil)
 		return
+	}
+	if a.device != a.Config.OverlayDevice(a.state.Settings) {
+		a.setupBackend(ctx)
 	}
 	a.view.Settings, a.view.Self, a.view.Own = a.state.Settings, a.id, a.state.Own
 	var l registry.List
@@ -66,9 +70,10 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.ensureBridge()
 	}
 	start := time.Now()
+	a.setProblem("device", a.renameDevice())
 	c, err := a.backend.Ensure(goal)
 	a.setProblem("overlay", err)
-	_, err = overlay.EnsureRules(routingRules(a.state, a.Config.Device))
+	_, err = overlay.EnsureRules(routingRules(a.state, a.device))
 	a.setProblem("routing rules", err)
 	a.metrics.overlay(c, goal)
 	if c.Any() {
@@ -114,7 +119,7 @@ func (a *Agent) ensureBridge() {
 
 func (a *Agent) ruleset(g overlay.Goal) guard.Rules {
 	s := a.state.Settings
-	r := guard.Rules{Device: a.Config.Device, Cluster: s.ClusterCIDRs, Burst: s.BurstCIDR, Host: s.HostCIDR, Port: s.Port}
+	r := guard.Rules{Device: a.device, Cluster: s.ClusterCIDRs, Burst: s.BurstCIDR, Host: s.HostCIDR, Port: s.Port}
 	r.PodSubnets, r.Relay = s.PodSubnets, s.Relay.ID == a.id
 	if a.store != nil {
 		r.Bridge, r.Local, r.NameServer = a.Config.CNI.Bridge, a.state.Own.CIDRs, a.Config.DNS.listenAddress()

@@ -63,7 +63,7 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 			done = append(done, "bridge "+c.CNI.Bridge)
 		}
 	}
-	devices, err := overlay.Remove(c.Device)
+	devices, err := overlay.Remove(c.existingDevice())
 	rules, guardErr := guard.Remove(ctx)
 	return slices.Concat(done, devices, rules), errors.Join(metaErr, err, guardErr, policyrules.Remove())
 }

@@ -14,11 +14,11 @@ const calicoPort = 4789
 
 // checkDevices finds devices and ports that the agent needs, but that another program uses.
 func checkDevices(s fabric.Settings, n node, c *agent.Config, h host) []report.Check {
-	r := report.Report{Checks: []report.Check{checkDevice(s, n, c.Device, h)}}
+	r := report.Report{Checks: []report.Check{checkDevice(s, n, c.OverlayDevice(s), h)}}
 	if n.kind == fabric.KindNomad {
 		r.Add(checkBridge(s, c, h))
 	}
-	r.Add(checkPort(s, c.Device, h))
+	r.Add(checkPort(s, c.OverlayDevice(s), h))
 	return r.Checks
 }
 

@@ -98,11 +98,15 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 	}
 	st, err := agent.FetchStatus(ctx, d.Config.Socket)
 	running := err == nil
-	configured := n.settings != nil && hasOverlay(*n.settings, n, d.Config.Device, h)
+	device := d.Config.Device
+	if n.settings != nil {
+		device = d.Config.OverlayDevice(*n.settings)
+	}
+	configured := n.settings != nil && hasOverlay(*n.settings, n, device, h)
 
 	r.Add(checkEndpoint(n.endpoint, endpointErr, h, overhead(n.settings))...)
-	m := inspectMachine(d.Config.Device, n)
-	m.firewalld = hostcheck.Firewalld(atMachine, d.ownDevices()...)
+	m := inspectMachine(device, n)
+	m.firewalld = hostcheck.Firewalld(atMachine, d.ownDevices(device)...)
 	r.Add(checkMachine(m, configured, n.kind)...)
 	if n.settings != nil && d.Config.DNS.Address.IsValid() {
 		r.Add(checkDNSServers(*n.settings, m.kubeProxy)...)
@@ -112,7 +116,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 	}
 	r.Add(checkStore(c, n)...)
 	if n.settings != nil {
-		r.Add(checkRanges(*n.settings, n, d.ownDevices(), h)...)
+		r.Add(checkRanges(*n.settings, n, d.ownDevices(device), h)...)
 		r.Add(checkRecords(c, n)...)
 	}
 	switch n.kind {
@@ -142,11 +146,11 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 }
 
 // ownDevices returns the devices that the agent creates.
-func (d *Doctor) ownDevices() []string {
+func (d *Doctor) ownDevices(overlay string) []string {
 	if d.Config.Node.Kind == fabric.KindNomad {
-		return []string{d.Config.Device, d.Config.CNI.Bridge}
+		return []string{overlay, d.Config.CNI.Bridge}
 	}
-	return []string{d.Config.Device}
+	return []string{overlay}
 }
 
 // identify finds the ID of this machine's agent, and loads the agent's saved state. The ID comes from the

@@ -4,9 +4,11 @@ import (
 	"context"
 	"net/netip"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 )
 
@@ -17,6 +19,7 @@ type nodeObject struct {
 	uid    string
 	ranges []netip.Prefix
 	err    error
+	object corev1.Node
 }
 
 func (d *Doctor) inspectNode(ctx context.Context) nodeObject {
@@ -29,7 +32,7 @@ func (d *Doctor) inspectNode(ctx context.Context) nodeObject {
 	if err != nil {
 		return nodeObject{read: true, err: err}
 	}
-	o := nodeObject{read: true, uid: string(n.UID)}
+	o := nodeObject{read: true, uid: string(n.UID), object: *n}
 	for _, c := range n.Spec.PodCIDRs {
 		if p, err := netip.ParsePrefix(c); err == nil && p.Addr().Is4() {
 			o.ranges = append(o.ranges, p)
@@ -60,5 +63,8 @@ func checkNodeObject(o nodeObject, c *agent.Config, n node) []report.Check {
 		check.Breaks = "the other machines have no routes to the pods of this node"
 		check.Remedy = addPodSubnet
 	}
-	return []report.Check{check}
+	if o.err != nil || n.settings == nil {
+		return []report.Check{check}
+	}
+	return append([]report.Check{check}, nodedevice.Check(atCluster, []corev1.Node{o.object}, n.settings.HostCIDR)...)
 }

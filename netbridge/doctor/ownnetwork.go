@@ -22,7 +22,7 @@ func (d *Doctor) inspectOwnNetwork(ctx context.Context, n node) ownnetwork.Netwo
 		ConsulAddress: d.Config.Consul.Address, Consul: d.Consul, Nomad: d.Nomad, Kube: d.Kube,
 		NameServers: append([]string{d.Config.DNS.ConsulAddress}, d.Config.DNS.Upstream...),
 	}
-	own, _ := ownnetwork.Read(finder.Find(ctx, known), d.ownDevices()...) // inspectHost has reported such an error
+	own, _ := ownnetwork.Read(finder.Find(ctx, known), d.ownDevices(d.Config.Device)...) // inspectHost has reported such an error
 	return own
 }
 

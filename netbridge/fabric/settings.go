@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
 )
 
 // The values of Settings.Backend, which selects the type of tunnel between nodes.
@@ -49,6 +51,9 @@ type Settings struct {
 	// reserves the node's overlay address and pod ranges. The netbridge agents reject a node record with any other
 	// overlay address or pod range.
 	NodeTokens bool `json:"nodeTokens,omitempty"`
+	// NodeDevice is the name of the overlay device on Kubernetes nodes: cninb0, which their CNI does not take for the
+	// node's own, or nb0. Empty means nb0. Complete leaves it empty, because only a new fabric may get cninb0 unasked.
+	NodeDevice string `json:"nodeDevice,omitempty"`
 	// DNS is the cluster's DNS, for pods on Nomad.
 	DNS DNS `json:"dns,omitzero"`
 }
@@ -126,6 +131,9 @@ func (s Settings) Validate() error {
 	}
 	if s.Backend != BackendVXLAN && s.Backend != BackendWireGuard {
 		bad("backend: %q is neither %q nor %q", s.Backend, BackendVXLAN, BackendWireGuard)
+	}
+	if d := s.NodeDevice; d != "" && d != nodedevice.Skipped && d != nodedevice.Plain {
+		bad("nodeDevice: %q is neither %q nor %q", d, nodedevice.Skipped, nodedevice.Plain)
 	}
 	if s.VNI < 1 || s.VNI >= 1<<24 {
 		bad("vni: %d is not between 1 and %d", s.VNI, 1<<24-1)

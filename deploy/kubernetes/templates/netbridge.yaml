@@ -61,7 +61,8 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels:
     app.kubernetes.io/name: netbridge
-data: {{ toJson $files }}
+{{- /* kubectl nomad status reads hostCIDR. */}}
+data: {{ merge (pick (default dict $network.fabric) "hostCIDR") $files | toJson }}
 ---
 {{ $manifest
   | replace "namespace: kube-system" (printf "namespace: %q" .Release.Namespace)

@@ -38,6 +38,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	old, _ := yaml.Marshal(s) // settings and values always marshal
 	if errors.Is(err, registry.ErrNoSettings) {
 		s.DNS.AllNames = !n.installed || n.namespace.Meta[allNamesMeta] != ""
+		s.NodeDevice = n.firstNodeDevice()
 	}
 	if !n.installed && s.DNS.AllNames {
 		n.namespace.Meta[allNamesMeta] = "true"
@@ -59,7 +60,8 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 		err = completeSettings(&s, nodes)
 	}
 	if err == nil {
-		err = cmp.Or(s.Validate(), checkRanges(s, nodes, pods), n.checkSettings(ctx, s, nodes))
+		err = cmp.Or(s.Validate(), n.checkNodeAddresses(nodes, s.HostCIDR), checkRanges(s, nodes, pods),
+			n.checkSettings(ctx, s, nodes))
 	}
 	if err == nil && n.inKubernetes() {
 		err = netstore.CheckQuota(s)
@@ -70,6 +72,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	if err := n.checkFixedSettings(ctx, before, s); err != nil {
 		return err
 	}
+	n.planNodeDevice(ctx, p, s.NodeDevice)
 	if now, _ := yaml.Marshal(s); !bytes.Equal(old, now) {
 		store := "Consul"
 		if n.inKubernetes() {

@@ -36,6 +36,7 @@ func (c *Clusters) planNetworkRemoval(ctx context.Context, p *Plan, cluster stri
 	set, err := c.kube.AppsV1().DaemonSets(c.kubectl.Namespace).Get(ctx, "netbridge-agent", metav1.GetOptions{})
 	found, err := exists(err)
 	if found {
+		n.warnOfCalico(ctx)
 		p.add("delete the devices and rules of the pod network from the Kubernetes nodes",
 			"Nodes that are not Ready keep them until they restart.", func() error {
 				err := n.cleanNodes(ctx, set)

@@ -92,6 +92,7 @@ func (k Kubectl) Status(ctx context.Context) *report.Report {
 	}
 	r.Add(k.namespaces(ctx, nodes)...)
 	r.Add(inPod.Checks...)
+	r.Add(k.nodeAddresses(ctx)...)
 	r.Add(k.networkCredentials(ctx)...)
 	return r
 }

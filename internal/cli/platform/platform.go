@@ -113,11 +113,14 @@ func (c *Cluster) Kind() Kind {
 		return OpenShift
 	case hasNode(func(n corev1.Node) bool { return n.Labels["kubernetes.azure.com/cluster"] != "" }):
 		return AKS
-	case hasNode(func(n corev1.Node) bool { return strings.HasPrefix(n.Status.NodeInfo.OSImage, "Talos") }):
+	case hasNode(IsTalos):
 		return Talos
 	}
 	return Generic
 }
+
+// IsTalos reports whether a node runs Talos.
+func IsTalos(n corev1.Node) bool { return strings.HasPrefix(n.Status.NodeInfo.OSImage, "Talos") }
 
 // CheckSupport returns an error if nomad-kubelet cannot work in this cluster with the service account `user`.
 func (c *Cluster) CheckSupport(ctx context.Context, kube kubernetes.Interface, user, node string) error {
