@@ -9,7 +9,9 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -25,6 +27,7 @@ type Guard struct {
 	// file is the path where lastWrite is saved, so that it survives a restart.
 	file string
 	lastWrite
+	jumps *policyJumps
 	// last is the state after the last Ensure. It is nil before the first one.
 	last atomic.Pointer[state]
 	// complete reports whether the last Ensure succeeded.
@@ -52,7 +55,7 @@ func New(file string, log hclog.Logger) (*Guard, error) {
 	if _, err := table.Fingerprint(); err != nil {
 		return nil, fmt.Errorf("nftables (requires root and the kernel module nf_tables): %w", err)
 	}
-	g := &Guard{log: log, file: file}
+	g := &Guard{log: log, file: file, jumps: loadJumps(filepath.Join(filepath.Dir(file), "forward-jumps"), log)}
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &g.lastWrite) != nil {
 		g.lastWrite = lastWrite{} // the file is incomplete after a crash: write the table again
 	}
@@ -117,12 +120,13 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (c Changes, er
 		return c, err
 	}
 	g.last.Store(&state{r, g.Applied})
-	var forwardErr error
-	c.Forward, forwardErr = ensureForward(r)
+	edits, _, listErr := g.planShared(r)
+	var editErr error
+	c.Forward, editErr = applyEdits(edits)
 	if c.Written && !takeover {
 		c.ConntrackDeleted, err = deleteMasqueraded(r)
 	}
-	return c, errors.Join(forwardErr, err)
+	return c, errors.Join(listErr, editErr, err)
 }
 
 // syncPeerSet reads the peer set from the kernel and corrects it.
@@ -183,9 +187,13 @@ func (g *Guard) Drift(ctx context.Context) ([]string, error) {
 	if !maps.Equal(have, before) && !maps.Equal(have, g.last.Load().rules.peers()) {
 		out = append(out, "write set "+peerSet+" of nftables table "+Table+": another program changed it")
 	}
-	rules, err := missingForward(last.rules)
-	if len(rules) > 0 {
-		out = append(out, fmt.Sprintf("add %d accept rules to the FORWARD chain of iptables", len(rules)))
+	edits, awaited, err := g.planShared(last.rules)
+	if len(edits) > 0 {
+		out = append(out, fmt.Sprintf("change %d accept rules in the %s chain of iptables", len(edits), edits[0].chain))
+	}
+	if len(awaited) > 0 {
+		out = append(out, "add accept rules to the FORWARD chain of iptables once it jumps to "+
+			strings.Join(awaited, ", ")+" again")
 	}
 	return out, err
 }

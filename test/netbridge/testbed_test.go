@@ -277,7 +277,7 @@ func (b *testbed) machine(ns *netlab.NS, id fabric.ID, ep netip.Addr, changes ..
 	for _, change := range changes {
 		change(c)
 	}
-	h.device = c["device"].(string)
+	h.device, _ = c["device"].(string)
 	data, _ := json.Marshal(c)
 	if err := os.WriteFile(h.config, data, 0o600); err != nil {
 		b.t.Fatal(err)
