@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -28,6 +29,7 @@ type nameServer struct {
 	listening bool
 	// timedOut is when a check last got no answer. Such checks hold up the main loop, so there is a pause after them.
 	timedOut time.Time
+	firewall firewallCheck
 }
 
 // listenAddress is invalid if there is no name server.
@@ -68,11 +70,14 @@ func (a *Agent) reconcileDNS(ctx context.Context) {
 	}
 	address := netip.AddrPortFrom(a.Config.DNS.Address, dnsPort)
 	err := resolver.Check(address)
-	if os.IsTimeout(err) {
-		s.timedOut = time.Now()
-	}
 	if err != nil {
 		err = fmt.Errorf("the name server for pods does not answer at %s: %w: check this machine's firewall", address, err)
+	} else if a.problems["bridge"]+a.problems["policies"] == "" { // these would stop the probe, too
+		changed := func() { notify(a.policiesChanged, "the probe has an address") }
+		err = s.firewall.run(address, a.Config.CNI.Bridge, a.state.Own.CIDRs, changed, a.Log)
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		s.timedOut = time.Now()
 	}
 	a.setProblem("dns", err)
 }

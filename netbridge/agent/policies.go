@@ -23,6 +23,7 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge, VMs: a.localVMs,
 		Changed: a.policiesChanged, Log: a.Log.Named("policies"), NameServer: a.Config.DNS.Address,
 		ClusterDNS: func() []netip.Addr { return ptr.Deref(a.clusterDNS.Load(), nil) },
+		Probe:      a.nameServer.firewall.address,
 	}
 	e.Report = func(err error) {
 		a.readiness.setPolicies(err == nil)

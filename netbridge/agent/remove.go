@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/cniconf"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/guard"
+	"github.com/nomad-kubelet/nomad-kubelet/netbridge/internal/dnsprobe"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
@@ -55,6 +56,7 @@ func Remove(ctx context.Context, c *Config, nomad *nomadapi.Client) ([]string, e
 		if err := removeIdle(filepath.Join(c.StateDir, storeDir)); err != nil {
 			return done, errors.Join(metaErr, fmt.Errorf("remove the namespaces of ended pods: %w", err))
 		}
+		dnsprobe.Remove()
 		deleted, err := bridge.Remove(c.CNI.Bridge)
 		if err != nil {
 			return done, errors.Join(metaErr, err)

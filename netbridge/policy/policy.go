@@ -46,6 +46,8 @@ type Enforcer struct {
 	// cluster's names. Both are optional.
 	NameServer netip.Addr
 	ClusterDNS func() []netip.Addr
+	// Probe, if set, returns the address from which the agent checks the name server, or the zero value.
+	Probe func() netip.Addr
 	// VMs, if set, returns the second address of each allocation whose VM keeps its address.
 	VMs func() map[string]netip.Addr
 	// Changed triggers a reconcile. Send any string when any program has changed nftables rules. The channel must have
@@ -129,6 +131,9 @@ func (e *Enforcer) reconcile(ctx context.Context) (synced bool, err error) {
 	state, gate := e.cluster.snapshot(), policytable.Gate{}
 	if e.NameServer.IsValid() {
 		gate[e.NameServer] = policytable.NameServer
+	}
+	if e.Probe != nil && e.Probe().IsValid() {
+		gate[e.Probe()] = policytable.ResolvesUDP
 	}
 	for _, l := range locals {
 		gate[l.Address] = l.flags()

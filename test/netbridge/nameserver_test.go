@@ -54,6 +54,7 @@ func TestNameServer(t *testing.T) {
 		{"a flow of a former server", b.keepsFlows},
 		{"checksums", b.checksums},
 		{"the problem dns", b.reportsProblem},
+		{"firewalls", b.firewalls},
 		{"the rules of CoreDNS", b.allNames},
 		{"the cluster is unreachable", b.outage},
 	} {
@@ -65,16 +66,8 @@ func TestNameServer(t *testing.T) {
 func newDNSBed(t *testing.T) *dnsBed {
 	b := &dnsBed{testbed: newEmptyTestbed(t), resolvConf: tempFile(t, "nameserver "+siteServer)}
 	netlab.RequireRoot(t, "coredns", "getent", "unshare")
-	repository, err := filepath.Abs("../..")
-	harness.Must(t, err)
-	b.debian = repository + "/.dev/test-cache/name-servers"
-	get := exec.Command("flock", ".", repository+"/tools/test/debian-program.sh", "bookworm",
+	b.debian = debianPrograms(t, "name-servers",
 		"?or(?exact-name(dnsmasq-base),?exact-name(systemd-resolved),?exact-name(ethtool))")
-	get.Dir = b.debian
-	harness.Must(t, os.MkdirAll(b.debian, 0o755))
-	if out, err := get.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
 
 	node := b.host("k8s/k8s1", 1, 21)
 	node.start()
@@ -107,6 +100,17 @@ func newDNSBed(t *testing.T) *dnsBed {
 	b.callers = []*netlab.NS{b.pod, b.client.NS, job}
 	awaitAnswer(t, b.pod, ourServer, serviceName, serviceIP)
 	return b
+}
+
+// debianPrograms unpacks packages into a directory of the cache, and returns it.
+func debianPrograms(t *testing.T, name, packages string) string {
+	get := exec.Command("flock", ".", harness.Root+"/tools/test/debian-program.sh", "bookworm", packages)
+	get.Dir = filepath.Join(harness.Cache, name)
+	harness.Must(t, os.MkdirAll(get.Dir, 0o755))
+	if out, err := get.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return get.Dir
 }
 
 // startServers starts the machines' name server, that of a stub domain, and CoreDNS.
