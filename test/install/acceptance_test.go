@@ -72,6 +72,7 @@ func (s *site) accept(t *testing.T, consul bool) {
 	})
 	step("the job and the client of a pod", s.testPodList)
 	step("a node with a firewall", s.testDaemonSetInProxyImage)
+	step("the device of a node", s.testNewDevice)
 	step("Services and a NetworkPolicy", s.testServices)
 	step("Ingress through a rolling update", s.testIngress)
 	step("a LoadBalancer with the policy Local", s.testLoadBalancer)

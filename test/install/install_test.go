@@ -163,6 +163,7 @@ func TestUpgradeFrom(t *testing.T) {
 	s.sh(t, "kubectl delete pod vm-persistent-0 diary-0")
 	s.expect(t, data, "^"+regexp.QuoteMeta(written[0])+`\n.+\n`+regexp.QuoteMeta(written[1])+`\n.+$`)
 	s.testImportsAfterUpgrade(t)
+	s.testWayOutOfCalico(t)
 }
 
 // testIdle makes nomad-kubelet reconcile running pods, which must not patch their status. Old API servers drop some

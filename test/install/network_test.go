@@ -81,6 +81,7 @@ func (s *site) testPodNetwork(t *testing.T) {
 		s.expect(t, "sed '"+change+"' values.yaml >bad.yaml; ! nomad-kubelet nomad-setup -f bad.yaml --apply >/dev/null",
 			"^.*"+want+".*$")
 	}
+	s.testTalos(t)
 	s.expect(t, "nomad namespace list;"+s.networkState(), before)
 
 	out := s.addPodNetwork(t)

@@ -49,6 +49,7 @@ func TestDemo(t *testing.T) {
 	others := strings.Fields(here.Run("ip netns list")) // the whole machine shares these names
 	programs := t.TempDir()                             // for [testUserNamespaces]
 	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
+	addFirewall(here)
 	c, kube := startDemo(t)
 	kubectl(t, c, "apply", "-f", "../../examples/pod-network")
 	inCluster, onNomad := waitReadyPod(t, kube, "in-cluster"), waitReadyPod(t, kube, "on-nomad")

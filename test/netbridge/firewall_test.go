@@ -4,7 +4,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
@@ -53,4 +56,36 @@ func (b *dnsBed) firewalls(t *testing.T) {
 	if harness.Must(t, err); strings.Contains(string(log), "cannot check whether the firewall") {
 		t.Error("the agent has no probe")
 	}
+}
+
+// addFirewall gives the machine an input chain that lets all packets pass. The agent then checks its name server with
+// a probe, which must pass the rules of the NetworkPolicies.
+func addFirewall(here *netlab.NS) {
+	here.Run("nft add table inet site ; add chain inet site in { type filter hook input priority 10 ; }")
+}
+
+// TestFirewallHoldsPodsBack has a firewall that drops only the queries of pods.
+func TestFirewallHoldsPodsBack(t *testing.T) {
+	requireTools(t)
+	if os.Getenv(machineEnv) == "" {
+		runInNamespace(t)
+		return
+	}
+	here := netlab.Current(t, "machine")
+	here.Run("ip link set lo up")
+	c, _ := startCluster(t, harness.Reserve(t), devcluster.Options{PodNetwork: true})
+	addFirewall(here)
+	here.Run("nft add rule inet site in iifname nbr0 udp dport 53 drop")
+	await := func(want string, args ...string) {
+		t.Helper()
+		eventually(t, want, time.Minute, func() bool { return strings.Contains(tryKubectl(c, args...), want) })
+	}
+	await("accept UDP and TCP from nbr0 to that address and port in the nftables chain site in",
+		"get", "node", devcluster.VirtualNode, `-o=jsonpath={.status.conditions[?(@.reason=="ClientNotReady")].message}`)
+	kubectl(t, c, "run", "held", "--image=busybox:1.36", "--restart=Never",
+		`--overrides={"spec": {"nodeName": "`+devcluster.VirtualNode+`"}}`, "--",
+		"nslookup", "kubernetes.default.svc.cluster.local", dnsAddress)
+	await("not ready for new pods", "get", "pod", "held", "-o=jsonpath={..message}")
+	here.Run("nft insert rule inet site in iifname nbr0 ip daddr " + dnsAddress + " th dport 53 accept")
+	await("Succeeded", "get", "pod", "held", "-o=jsonpath={.status.phase}")
 }

@@ -60,6 +60,7 @@ func TestNewHosts(t *testing.T) {
 		{"new hosts", newHosts},
 		{"status and metrics", statusAndMetrics},
 		{"network removed from a machine", removed},
+		{"unreachable routes come first", unreachableFirst},
 	})
 }
 

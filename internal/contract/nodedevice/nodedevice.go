@@ -54,9 +54,9 @@ func Check(where string, nodes []corev1.Node, hosts netip.Prefix) (checks []repo
 		checks = append(checks, report.Check{
 			Where: where, What: what, Result: report.Fail, Found: "Calico uses the overlay address of " + List(taken),
 			Breaks: "regular pods on different nodes are cut off after each reboot, and whenever a node lacks netbridge",
-			Remedy: "set podNetwork.fabric.nodeDevice: " + Skipped + " in values.yaml, remove podNetwork.agent.device, " +
-				"and run nomad-kubelet install --apply\n" +
-				"if that is done, check Calico's IP_AUTODETECTION_METHOD (docs/network/topology.md#the-overlay-device)",
+			Remedy: "set podNetwork.fabric.nodeDevice: " + Skipped + " in values.yaml, " +
+				"and run nomad-kubelet nomad-setup --apply\n" +
+				"first upgrade netbridge, and remove podNetwork.agent.device (docs/network/topology.md#the-overlay-device)",
 			SideEffect: "regular pods on different nodes are cut off from each other once, for up to two minutes",
 		})
 	}
