@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kubemirror"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nftwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policy"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
@@ -25,18 +26,24 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		ClusterDNS: func() []netip.Addr { return ptr.Deref(a.clusterDNS.Load(), nil) },
 		Probe:      a.nameServer.firewall.address,
 	}
-	e.Report = func(err error) {
-		a.readiness.setPolicies(err == nil)
-		if was := a.policyErr.Swap(&err); was == nil || (*was == nil) != (err == nil) {
-			notify(a.networkChanged, "the state of network policies has changed")
-		}
-	}
+	e.Report = a.reportPolicies
 	go func() {
 		if err := e.Run(ctx); ctx.Err() == nil {
 			e.Report(fmt.Errorf("the enforcement of NetworkPolicies has stopped: %w: restart the agent", err))
 		}
 	}()
 	return nftwatch.Tables(ctx, e.Log, func(what string) { notify(e.Changed, what) }, policyrules.Table)
+}
+
+// reportPolicies takes a result of the enforcer.
+func (a *Agent) reportPolicies(err error) {
+	// Without the API server, the last rules hold. The client keeps its marks, which running jobs require.
+	if !errors.Is(err, kubemirror.ErrStale) {
+		a.readiness.setPolicies(err == nil)
+	}
+	if was := a.policyErr.Swap(&err); was == nil || (*was == nil) != (err == nil) {
+		notify(a.networkChanged, "the state of network policies has changed")
+	}
 }
 
 // reconcilePolicies returns an error if NetworkPolicies are enabled but not enforced. If they are disabled, it deletes

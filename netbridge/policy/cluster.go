@@ -1,7 +1,9 @@
 package policy
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -29,6 +31,7 @@ type cluster struct {
 	policies   kubemirror.Mirror[networkingv1.NetworkPolicy, policycompile.Policy]
 	namespaces kubemirror.Mirror[corev1.Namespace, policycompile.Namespace]
 	services   kubemirror.Mirror[corev1.Service, policycompile.Service]
+	contact    contact
 	last       *snapshot
 }
 
@@ -59,7 +62,31 @@ func watchCluster(ctx context.Context, kube kubernetes.Interface, log hclog.Logg
 	go c.policies.Run(ctx)
 	go c.namespaces.Run(ctx)
 	go c.services.Run(ctx)
+	c.contact.check = func(ctx context.Context) error { return cmp.Or(ping(ctx, kube), c.checkWatches()) }
+	c.contact.reconnect = c.reconnect
+	go c.contact.run(ctx, changed)
 	return c
+}
+
+// checkWatches returns an error unless all that a new pod needs arrives.
+func (c *cluster) checkWatches() error {
+	switch {
+	case !c.pods.Live():
+		return errors.New("watching pods fails: read netbridge's log")
+	case !c.policies.Live():
+		return errors.New("watching networkpolicies fails: read netbridge's log")
+	case !c.namespaces.Live():
+		return errors.New("watching namespaces fails: read netbridge's log")
+	}
+	return nil
+}
+
+// reconnect begins the watches anew. The old ones could go on hanging for minutes after the API server is back.
+func (c *cluster) reconnect() {
+	c.pods.Reconnect()
+	c.policies.Reconnect()
+	c.namespaces.Reconnect()
+	c.services.Reconnect()
 }
 
 // snapshot is the cluster at one time. All maps are by namespace.

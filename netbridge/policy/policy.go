@@ -53,7 +53,8 @@ type Enforcer struct {
 	// Changed triggers a reconcile. Send any string when any program has changed nftables rules. The channel must have
 	// a buffer of size 1.
 	Changed chan string
-	// Report gets the result of each reconcile: nil if policies are enforced.
+	// Report gets the result of each reconcile: nil if policies are enforced. After 30 seconds without the API
+	// server, it gets an error, although the last rules still hold.
 	Report func(error)
 	Log    hclog.Logger
 
@@ -96,7 +97,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 			e.Log.Debug("reconciling failed, retrying", "error", err)
 			synced, err = e.reconcile(ctx)
 		}
-		if err = cmp.Or(err, CheckBridgeFilter()); err != nil || synced {
+		if err = cmp.Or(err, CheckBridgeFilter(), e.cluster.contact.lost()); err != nil || synced {
 			e.Report(err)
 		}
 		select {

@@ -29,15 +29,20 @@ const (
 func (m *Mirror[O, P]) Run(ctx context.Context) {
 	go m.reload(ctx)
 	for pause := time.Duration(0); timeutil.Sleep(ctx, wait.Jitter(pause, 1)); pause = min(max(2*pause, firstPause), lastPause) {
-		version, err := m.replace(ctx)
+		attempt, abort := context.WithCancel(ctx)
+		m.mu.Lock()
+		m.abort = abort
+		m.mu.Unlock()
+		version, err := m.replace(attempt)
 		for err == nil {
 			began := time.Now()
-			if err = m.watch(ctx, &version); time.Since(began) > lastPause {
+			if err = m.watch(attempt, &version); time.Since(began) > lastPause {
 				pause = 0
 			} else if err == nil {
 				err = errors.New("the watch has ended early")
 			}
 		}
+		abort()
 		if ctx.Err() == nil && pause < lastPause && (m.Forbidden == nil || !apierrors.IsForbidden(err)) {
 			m.Log.Warn("watching "+m.Resource+" failed, retrying", "error", err)
 		}

@@ -5,12 +5,17 @@
 package kubemirror
 
 import (
+	"context"
+	"errors"
 	"reflect"
 	"sync"
 
 	"github.com/hashicorp/go-hclog"
 	"k8s.io/client-go/rest"
 )
+
+// ErrStale is for users of mirrors that have got no events for too long.
+var ErrStale = errors.New("no contact with the API server")
 
 // Mirror has a part P of each object O, such as corev1.Pod. Set the exported fields, then call Run once.
 type Mirror[O, P any] struct {
@@ -28,6 +33,8 @@ type Mirror[O, P any] struct {
 
 	mu   sync.Mutex
 	live bool
+	// abort ends the current attempt to list and watch.
+	abort context.CancelFunc
 	// spaces is nil until the first list.
 	spaces map[string]*space[P]
 }
@@ -87,6 +94,22 @@ type Snapshot[P any] struct {
 	Exceeded []string
 	// Live is false while the mirror gets no events.
 	Live bool
+}
+
+// Live is [Snapshot.Live].
+func (m *Mirror[O, P]) Live() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.live
+}
+
+// Reconnect gives up a request that may hang. The mirror keeps its parts until it has a new list.
+func (m *Mirror[O, P]) Reconnect() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.abort != nil {
+		m.abort()
+	}
 }
 
 // Snapshot returns the current parts, which nobody may change.
