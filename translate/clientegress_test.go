@@ -33,3 +33,18 @@ func TestWhosePoliciesHoldForTheClient(t *testing.T) {
 		}
 	}
 }
+
+// Nomad must start the task again after a sleeper has waited for the policies, also in the first layout.
+func TestOnlyContainerCanWaitForPolicies(t *testing.T) {
+	for _, policies := range []bool{false, true} {
+		in := testInputs()
+		in.Layout, in.Node.Network, in.Node.NetworkPolicies = LayoutVersion, NetworkNetbridge, policies
+		result, err := Job(podWith(func(p *corev1.Pod, _ *corev1.Container) { p.Spec.RestartPolicy = corev1.RestartPolicyNever }), in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := *result.Job.TaskGroups[0].Tasks[0].RestartPolicy.Attempts; (n > 0) != policies {
+			t.Errorf("with policies %t: got %d restarts", policies, n)
+		}
+	}
+}

@@ -173,8 +173,8 @@ func (b *builder) restart(c *container) {
 	}
 	c.runtimeSpec.Rule, c.runtimeSpec.Lifecycle = b.rule(c), b.forAgent(c)
 	never := len(c.RestartPolicyRules) == 0 && !RestartsAfter(b.pod, c.Container, c.init, 1)
-	// A sleeper may have to wait for the image or the volumes first.
-	sleeps := b.sleepsForInputs() || len(b.awaited) > 0 && b.runtime.Driver == DriverDocker
+	// A sleeper may have to wait for the image, the volumes or the NetworkPolicies first.
+	sleeps := b.sleepsForInputs() || (len(b.awaited) > 0 || b.underPolicies()) && b.runtime.Driver == DriverDocker
 	if never && len(b.pod.Spec.InitContainers) == 0 && len(b.pod.Spec.Containers) == 1 && !sleeps {
 		// The pod's only container must not restart, so turn off Nomad's restarts. This works only for a single task,
 		// because Nomad stops all tasks when one has failed.

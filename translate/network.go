@@ -21,6 +21,11 @@ func (b *builder) ownAddress() bool {
 	return !b.pod.Spec.HostNetwork && b.in.Node.Network != NetworkHost && !b.noNetwork()
 }
 
+// underPolicies reports whether netbridge enforces NetworkPolicies for the pod.
+func (b *builder) underPolicies() bool {
+	return b.ownAddress() && b.in.Node.Network == NetworkNetbridge && b.in.Node.NetworkPolicies
+}
+
 // noNetwork reports whether the pod uses the mock driver, which cannot join a network namespace.
 func (b *builder) noNetwork() bool { return b.runtime.Driver == DriverMock }
 

@@ -25,6 +25,7 @@ func (r *runs) preparedLocked(name string, c *podContainer) bool {
 	if err != nil || in.Task == "" {
 		return false
 	}
+	c.namespaces = in.Namespaces // a restarted agent gets here before [runs.resumeInputs]
 	state, start := &c.image, c.NextStart
 	start.Ready = in.Ready(c.ID)
 	next := in.Missing

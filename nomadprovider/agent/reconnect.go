@@ -39,7 +39,7 @@ func (r *runs) connectedLocked(name string, c *podContainer) bool {
 	case c.Rebooted && !c.Disconnected && sandbox.ID == "" && !r.awaited[allocation]: // Nomad has connected the pod
 		r.awaited[allocation] = true
 		step = func(ctx context.Context, name string) error {
-			r.awaitPodNetwork(ctx, name, reconnect.Address(allocation))
+			r.awaitPodNetwork(ctx, name)
 			return ctx.Err()
 		}
 	default:
@@ -102,7 +102,7 @@ func (r *runs) connect(ctx context.Context, name string) error {
 			e = agentapi.Event{Warning: true, Reason: reasonFailedSandbox, Message: "Failed to connect the pod: " + err.Error()}
 		}
 		r.event(name, e)
-		if r.awaitPodNetwork(ctx, name, sandbox.Address); ctx.Err() != nil {
+		if r.awaitPodNetwork(ctx, name); ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
@@ -114,10 +114,10 @@ func (r *runs) connect(ctx context.Context, name string) error {
 }
 
 // awaitPodNetwork gives up with an event, because a pod may not need what is missing.
-func (r *runs) awaitPodNetwork(ctx context.Context, name, address string) {
+func (r *runs) awaitPodNetwork(ctx context.Context, name string) {
 	dir := filepath.Join(r.Allocations, podruns.Allocation(name))
-	if err := reconnect.AwaitPodNetwork(ctx, dir, address); err != nil && ctx.Err() == nil {
-		r.event(name, agentapi.Event{Warning: true, Reason: "NetworkNotReady", Message: "The pod starts, but " + err.Error()})
+	if err := reconnect.AwaitPodNetwork(ctx, dir); err != nil && ctx.Err() == nil {
+		r.event(name, agentapi.Event{Warning: true, Reason: reasonNetworkNotReady, Message: err.Error()})
 	}
 }
 

@@ -91,6 +91,9 @@ type podContainer struct {
 	image     imageState
 	// connectedFor is the WaitingID for which the agent has looked at the sandbox.
 	connectedFor string
+	// policiesAwaitedFor is the WaitingID for which the wait for the NetworkPolicies has begun, and policiesHoldFor the
+	// one for which it has ended.
+	policiesAwaitedFor, policiesHoldFor string
 	// namespaces is from the inputs.
 	namespaces podns.Kind
 }

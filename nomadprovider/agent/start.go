@@ -26,7 +26,7 @@ func (r *runs) allowStarts(ctx context.Context, allocation string) {
 			r.preparedLocked(name, c)
 		case c.WaitingID != "" && r.mayStartLocked(c, allocation) && r.connectedLocked(name, c) &&
 			(!c.Inputs || r.preparedLocked(name, c)) && (!c.Mounts || mountdirs.System.Ready(allocation)) &&
-			r.sandboxes.readyLocked(allocation, c):
+			r.sandboxes.readyLocked(allocation, c) && r.policiesHoldLocked(name, c):
 			ready[name] = waiting{c.WaitingID, c.Sleeper}
 			c.WaitingID = "" // do not allow this start again; the next read of the record overwrites the field
 		}

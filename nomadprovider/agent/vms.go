@@ -204,9 +204,12 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 		},
 		Ready: func(ctx context.Context) error {
 			if a.runs.rebooted(name) {
-				a.runs.awaitPodNetwork(ctx, name, config.Address)
+				a.runs.awaitPodNetwork(ctx, name)
 			}
-			return podfiles.Await(ctx, allocation)
+			if err := podfiles.Await(ctx, allocation); err != nil {
+				return err
+			}
+			return a.runs.awaitPoliciesOfVM(ctx, name, config.Address)
 		},
 		Deadline: func() time.Time { return a.runs.graceEnd(allocation) },
 	}

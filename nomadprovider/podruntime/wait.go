@@ -12,6 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mountdirs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podnet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -73,7 +74,8 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	unprepared := func() bool {
 		return want.Mounts && !mountdirs.System.Ready(podruns.Allocation(name)) || !hasNamespaces(name, want)
 	}
-	agentDecides = agentDecides || unprepared()
+	needsPolicies := first && !want.Once && podnet.Has(podruns.Allocation(name), want.Namespaces)
+	agentDecides = agentDecides || needsPolicies || unprepared()
 	patience := maxWait
 	if want.Inputs {
 		agentDecides = agentDecides || !in.Ready(run.ID)

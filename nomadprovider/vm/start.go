@@ -38,7 +38,7 @@ type Record struct {
 	NameServers []string
 	// Cgroup is where qemu gets its limits. If it is nil, qemu has none.
 	Cgroup *podcgroup.VM
-	// Ready waits until the agent has written all disk files of the VM.
+	// Ready waits until the agent has written all disk files of the VM, and until its network is ready.
 	Ready func(context.Context) error
 	// Event records an event of the pod. It may be nil.
 	Event func(agentapi.Event)

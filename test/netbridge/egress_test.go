@@ -173,7 +173,8 @@ func TestEgressOfVM(t *testing.T) {
 		runInNamespace(t)
 		return
 	}
-	netlab.Current(t, "machine").Run("ip link set lo up")
+	here := netlab.Current(t, "machine")
+	here.Run("ip link set lo up")
 	tap := func(c *config.Config) {
 		c.VirtualNodes[0].Runtimes = map[string]translate.Runtime{
 			"nomad-vm": {Driver: "qemu", Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
@@ -204,4 +205,6 @@ spec:
 	kubectl(t, c, "exec", "vm", "--", "sh", "-ec", `udhcpc -i eth0 -s /bin/true -n -q -f; mkdir -p /www/cgi-bin
 		printf '#!/bin/sh\necho\necho $REMOTE_ADDR\n' >/www`+who+`; chmod +x /www`+who)
 	s.checkPortForward("vm")
+	t.Run("VMs wait for their policies", func(t *testing.T) { testVMsAwaitPolicies(t, c) })
+	t.Run("lost API server", func(t *testing.T) { testLostAPIServer(t, c, here) })
 }

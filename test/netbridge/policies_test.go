@@ -148,21 +148,27 @@ func testPolicies(t *testing.T, c *devcluster.Cluster, here *netlab.NS) {
 	}
 	must(c.Signal(devcluster.APIServer, syscall.SIGCONT))
 
-	// Without the agent, the policies stay in force. New pods wait, or cannot connect if Nomad makes their network.
+	// Without the agent, the policies stay in force. New pods of each kind wait, and can be deleted.
 	pretendReady(t, c)
 	must(c.Stop(t.Context(), devcluster.Netbridge))
+	for _, name := range []string{"late", "paused"} {
+		s.createPod(name, devcluster.VirtualNode, s.connect("other", "80"))
+	}
+	s.createOwnKernel("late-sandbox", "nomad-sandbox", s.connect("other", "80"))
+	s.createOwnKernel("late-vm-pod", "nomad-vm-pod", "sleep 1d")
 	s.expect("other db 80 no", "friend db 80 yes", "friend other 80 yes", "home other 80 yes")
-	s.createPod("late", devcluster.VirtualNode, s.connect("other", "80"))
-	s.expectFirst("paused", "other", "no")
-	s.awaitEvent("late", "NetworkNotReady")
-	if state := s.get("late", "{..waiting.reason} {.status.podIP}"); !strings.HasPrefix(state, "ContainerCreating 10.77.") {
-		t.Errorf("a pod whose policies do not hold: got %q, want it to wait with an address", state)
-	}
+	s.expectWaiting("late", "paused", "late-sandbox", "late-vm-pod")
+	kubectl(t, c, "delete", "pod", "late-vm-pod", "--timeout=60s")
 	must(c.Start(t.Context(), devcluster.Netbridge))
-	if s.awaitPod("late"); tryKubectl(c, "logs", "late") != "yes" {
-		t.Error("the first connection of the pod that has waited has failed")
+	s.awaitPod("late")
+	s.awaitPod("paused")
+	kubectl(t, c, "wait", "pod", "late-sandbox", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=60s")
+	for _, name := range []string{"late", "paused", "late-sandbox"} {
+		if got := tryKubectl(c, "logs", name); got != "yes" {
+			t.Errorf("the first connection of %s, which has waited: got %q, want yes", name, got)
+		}
 	}
-	s.expect(append(usual, "paused other 80 yes")...)
+	s.expect(usual...)
 
 	if out := tryKubectl(c, "get", "events"); strings.Contains(out, "NetworkPolicyNotEnforced") {
 		t.Errorf("got a wrong warning:\n%s", out)

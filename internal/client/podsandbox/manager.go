@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -23,7 +22,7 @@ import (
 const reasonFailed, reasonNotReady = "FailedCreatePodSandBox", "NetworkNotReady"
 
 const (
-	// patience is how long a pod waits for its policies without an event, and the longest pause after an error.
+	// patience is the longest pause after an error.
 	patience = 10 * time.Second
 	// arrival is how long after its inputs Nomad may take to create the directory of an allocation.
 	arrival = time.Minute
@@ -145,28 +144,16 @@ func (m *Manager) attempt(ctx context.Context, p Pod, s *sandbox) error {
 	s.address = address.String()
 	m.mu.Unlock()
 	m.Changed(p.Allocation)
-	if m.awaitRules(ctx, p, network, address); ctx.Err() != nil {
+	if p.Rebooted { // otherwise, Nomad has placed it on a client whose network is ready
+		if err := reconnect.AwaitRules(ctx, m.dirOf(p.Allocation)); err != nil && ctx.Err() == nil {
+			p.Warn(reasonNotReady, err.Error())
+		}
+	}
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	id := strconv.FormatInt(time.Now().UnixNano(), 10)
 	return m.Runs.WriteSandbox(p.Allocation, podruns.Sandbox{ID: id, Address: address.String()})
-}
-
-// awaitRules returns when the pod's NetworkPolicies hold, or when ctx ends.
-func (m *Manager) awaitRules(ctx context.Context, p Pod, n network, address netip.Addr) {
-	holds := func() bool {
-		now, err := n.reread() // the operator can turn the policies off
-		return err == nil && !now.isolates(address)
-	}
-	for limit := patience; !poll(ctx, limit, holds) && ctx.Err() == nil; limit = time.Minute {
-		p.Warn(reasonNotReady, "The pod waits until netbridge on its Nomad client enforces its NetworkPolicies")
-	}
-	if !p.Rebooted {
-		return // Nomad has placed it on a client whose network is ready
-	}
-	if err := reconnect.AwaitRules(ctx, m.dirOf(p.Allocation), address); err != nil && ctx.Err() == nil {
-		p.Warn(reasonNotReady, "The pod starts, but "+err.Error())
-	}
 }
 
 // poll reports whether done has returned true within a limit. It asks less and less often.

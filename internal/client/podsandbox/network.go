@@ -2,26 +2,21 @@ package podsandbox
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/containernetworking/cni/libcni"
 	current "github.com/containernetworking/cni/pkg/types/100"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/reconnect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podnet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
-	"github.com/nomad-kubelet/nomad-kubelet/netbridge/policyrules"
 )
 
-// podNetwork is the name of netbridge's CNI network.
-const podNetwork = "netbridge"
-
-// pluginTimeout limits one call of its plugins. Nothing else interrupts them.
+// pluginTimeout limits one call of the plugins. Nothing else interrupts them.
 const pluginTimeout = time.Minute
 
 // oneAtATime is held while a pod is connected. Nomad does the same, and it bounds the plugins' memory.
@@ -30,17 +25,13 @@ var oneAtATime = make(chan struct{}, 1)
 // network is the pod network as a Nomad client has it now.
 type network struct {
 	plugins []string
-	dir     string
 	config  *libcni.NetworkConfigList
 }
 
 // findNetwork reads the pod network of the Nomad client with the given configuration files.
 func findNetwork(nomadFiles []string) (n network, err error) {
-	return network{plugins: reconnect.PluginDirs(nomadFiles), dir: reconnect.ConfigDir(nomadFiles)}.reread()
-}
-
-func (n network) reread() (_ network, err error) {
-	if n.config, err = libcni.LoadNetworkConf(n.dir, podNetwork); err != nil {
+	n.plugins = reconnect.PluginDirs(nomadFiles)
+	if n.config, err = libcni.LoadNetworkConf(reconnect.ConfigDir(nomadFiles), podnet.Name); err != nil {
 		return n, fmt.Errorf("read the pod network from Nomad's cni_config_dir: %w", err)
 	}
 	return n, nil
@@ -89,14 +80,4 @@ func (n network) disconnect(allocation string) error {
 	defer cancel()
 	cni, pod := n.call(allocation)
 	return cni.DelNetworkList(ctx, n.config, pod)
-}
-
-// isolates reports whether an address still waits for its NetworkPolicies. The plugins have closed it to all.
-func (n network) isolates(address netip.Addr) bool {
-	return slices.ContainsFunc(n.config.Plugins, func(p *libcni.PluginConfig) bool {
-		var plugin struct {
-			IPAM struct{ NetworkPolicies bool }
-		}
-		return json.Unmarshal(p.Bytes, &plugin) != nil || plugin.IPAM.NetworkPolicies
-	}) && policyrules.Read()[address] == policyrules.Isolated
 }
