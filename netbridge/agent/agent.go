@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -349,6 +350,7 @@ func (a *Agent) handleClaim(ctx context.Context, c claimResult) {
 	a.setProblem("claim", nil)
 	a.setProblem("blocks", c.shortage)
 	s, own := a.state.Settings, a.state.Own
+	c.settings.NodeDevice = cmp.Or(c.settings.NodeDevice, s.NodeDevice) // an earlier release or a restore drops the key
 	a.state.Settings, a.state.Own = c.settings, c.own
 	if a.backend == nil || s.Backend != c.settings.Backend || s.VNI != c.settings.VNI || s.Port != c.settings.Port ||
 		own.Host != c.own.Host || own.Endpoint != c.own.Endpoint || own.MTU != c.own.MTU {

@@ -82,9 +82,11 @@ func (a *Agent) claimOnce(ctx context.Context, own fabric.Node) (c claimResult) 
 	if c.settings, c.err = a.registry.Settings(ctx); c.err != nil {
 		return c
 	}
-	a.setUnreachable(c.settings)
+	if !fabric.Contains(c.settings.Overlay(), a.endpoint) { // such a machine cannot join, and needs its routes
+		a.setUnreachable(c.settings)
+	}
 	device := a.Config.OverlayDevice(c.settings)
-	if former := formerDevice(device, c.settings.HostCIDR); former != nil {
+	if former := formerDevice(device, c.settings.HostCIDR, own.Host); former != nil {
 		device = former.Attrs().Name
 	}
 	if c.err = checkPort(device, c.settings.Port); c.err != nil {

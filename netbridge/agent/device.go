@@ -17,18 +17,12 @@ import (
 )
 
 // OverlayDevice returns the name of the overlay device on this machine. Unless the configuration sets one, a Kubernetes
-// node has that of the fabric.
+// node has that of the fabric. Settings without a name rename nothing.
 func (c *Config) OverlayDevice(s fabric.Settings) string {
-	if !c.followsFabric() {
-		return c.Device
+	if c.followsFabric() && s.NodeDevice != "" {
+		return s.NodeDevice
 	}
-	// The operator has named the device of netbridge wireguard, and only a restart of that program can change it.
-	if s.Backend == fabric.BackendWireGuard && !hasDevice(nodedevice.Skipped) {
-		if link, err := netlink.LinkByName(c.Device); err == nil && link.Type() == "tuntap" {
-			return c.Device
-		}
-	}
-	return cmp.Or(s.NodeDevice, c.Device)
+	return c.existingDevice()
 }
 
 func (c *Config) followsFabric() bool {
@@ -48,39 +42,43 @@ func hasDevice(name string) bool {
 	return err == nil
 }
 
-// formerDevice returns the overlay device if it still has another name than this one, and otherwise nil.
-func formerDevice(name string, hosts netip.Prefix) netlink.Link {
+// formerDevice returns the overlay device if it still has another name than this one, and otherwise nil. own is the
+// machine's overlay address. While that is unknown, only the two usual names count.
+func formerDevice(name string, hosts netip.Prefix, own netip.Addr) netlink.Link {
 	if hasDevice(name) {
 		return nil
 	}
-	for _, former := range []string{nodedevice.Plain, nodedevice.Skipped} {
-		link, err := netlink.LinkByName(former)
-		if err != nil || link.Type() != "vxlan" && link.Type() != "wireguard" {
+	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_V4) // none after an error
+	for _, a := range addresses {
+		address, _ := netip.AddrFromSlice(a.IP.To4())
+		if address != own && (!hosts.Contains(address) || a.Label != nodedevice.Plain && a.Label != nodedevice.Skipped) {
 			continue
 		}
-		addresses, _ := netlink.AddrList(link, netlink.FAMILY_V4) // none after an error
-		if slices.ContainsFunc(addresses, func(a netlink.Addr) bool {
-			address, _ := netip.AddrFromSlice(a.IP.To4())
-			return hosts.Contains(address)
-		}) {
+		link, err := netlink.LinkByIndex(a.LinkIndex)
+		if err == nil && slices.Contains([]string{"vxlan", "wireguard", "tuntap"}, link.Type()) {
 			return link
 		}
 	}
 	return nil
 }
 
-// renameDevice gives the overlay device its current name. Unlike a new device, it keeps the sessions of WireGuard. The
-// backend then sets it up again.
-func (a *Agent) renameDevice() error {
-	link := formerDevice(a.device, a.state.Settings.HostCIDR)
+// renameDevice gives the overlay device its current name, and returns the name that it has afterwards. Unlike a new
+// device, it keeps the sessions of WireGuard. The backend then sets it up again.
+func (a *Agent) renameDevice() (string, error) {
+	name := a.Config.OverlayDevice(a.state.Settings)
+	link := formerDevice(name, a.state.Settings.HostCIDR, a.state.Own.Host)
 	if link == nil {
-		return nil
+		return name, nil
 	}
-	a.Log.Warn("renaming the overlay device, some packets will be lost", "from", link.Attrs().Name, "to", a.device)
-	if err := errors.Join(netlink.LinkSetDown(link), netlink.LinkSetName(link, a.device)); err != nil {
-		return fmt.Errorf("rename device %s to %s: %w", link.Attrs().Name, a.device, err)
+	former := link.Attrs().Name
+	if link.Type() == "tuntap" {
+		return former, fmt.Errorf("the device is still called %s: restart netbridge wireguard with --device %s", former, name)
 	}
-	return nil
+	a.Log.Warn("renaming the overlay device, some packets will be lost", "from", former, "to", name)
+	if err := errors.Join(netlink.LinkSetDown(link), netlink.LinkSetName(link, name)); err != nil {
+		return former, fmt.Errorf("rename device %s to %s: %w", former, name, err)
+	}
+	return name, nil
 }
 
 // confirmDevice asks the store for the device's name before the agent creates it from the peers file. That file
@@ -93,6 +91,6 @@ func (a *Agent) confirmDevice(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	if now, err := a.registry.Settings(ctx); err == nil {
-		s.NodeDevice = now.NodeDevice
+		s.NodeDevice = cmp.Or(now.NodeDevice, s.NodeDevice)
 	}
 }

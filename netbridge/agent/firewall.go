@@ -49,7 +49,7 @@ func (f *firewallCheck) run(
 	}
 	if err := f.probe.Ask(server); err != nil {
 		return fmt.Errorf("a firewall keeps pods from the name server at %s: %w: accept UDP and TCP from %s to that "+
-			"address and port in the nftables chain %s", server, err, bridge, strings.Join(firewalls, ", "))
+			"address and port in the chain %s", server, err, bridge, strings.Join(firewalls, ", "))
 	}
 	return nil
 }

@@ -19,7 +19,8 @@ import (
 
 // setupBackend creates the backend that the settings select, and watches the changes of its device.
 func (a *Agent) setupBackend(ctx context.Context) {
-	device := a.Config.OverlayDevice(a.state.Settings)
+	device, err := a.renameDevice()
+	a.setProblem("device", err)
 	b, err := a.newBackend(device)
 	if err != nil {
 		a.setProblem("backend", err)
@@ -40,7 +41,8 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.publish(overlay.Goal{}, nil)
 		return
 	}
-	if a.device != a.Config.OverlayDevice(a.state.Settings) {
+	device, deviceErr := a.renameDevice()
+	if a.setProblem("device", deviceErr); device != a.device {
 		a.setupBackend(ctx)
 	}
 	a.view.Settings, a.view.Self, a.view.Own = a.state.Settings, a.id, a.state.Own
@@ -70,7 +72,6 @@ func (a *Agent) reconcile(ctx context.Context, verifyRules bool) {
 		a.ensureBridge()
 	}
 	start := time.Now()
-	a.setProblem("device", a.renameDevice())
 	c, err := a.backend.Ensure(goal)
 	a.setProblem("overlay", err)
 	_, err = overlay.EnsureRules(routingRules(a.state, a.device))

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/coreos/go-iptables/iptables"
+	"github.com/google/nftables"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/xtables"
 )
@@ -17,22 +18,28 @@ const forward, input = "FORWARD", "INPUT"
 
 // calicoDevices are the devices of Calico's pods. Calico itself accepts what its policies allow. So our rules can leave
 // these out, and then open nothing, wherever Calico's own rule is, and also while it is missing.
-const calicoDevices = "cali+"
+const calicoDevices, calicoChain = "cali+", "cali-FORWARD"
 
-// An edit adds one of our rules to a shared chain, or deletes it.
+// gate is our own chain, with one rule that accepts. iptables inserts by number, so another writer can make a rule land
+// too early. Such a rule therefore jumps to the gate, which stays empty until a new listing has shown the rule's place.
+const gate = Table
+
+// An edit adds one of our rules to a chain, or deletes it.
 type edit struct {
-	program *iptables.IPTables
-	chain   string
-	match   string
+	program              *iptables.IPTables
+	chain, match, target string
 	// position counts from 1, or is one of the constants.
 	position int
 }
 
-const atEnd, remove = 0, -1
+// empty creates the chain, or deletes all its rules.
+const atEnd, remove, empty = 0, -1, -2
 
 func (e edit) apply() error {
-	args := strings.Fields(e.match + " -m comment --comment " + Table + " -j ACCEPT")
+	args := strings.Fields(e.match + " -m comment --comment " + Table + " -j " + e.target)
 	switch e.position {
+	case empty:
+		return e.program.ClearChain("filter", e.chain)
 	case remove:
 		return e.program.Delete("filter", e.chain, args...)
 	case atEnd:
@@ -41,14 +48,27 @@ func (e edit) apply() error {
 	return e.program.Insert("filter", e.chain, e.position, args...)
 }
 
-// applyEdits returns the number of added rules.
+// applyEdits returns the number of rules that it has added to the shared chains.
 func applyEdits(edits []edit) (added int, err error) {
 	for _, e := range edits {
 		if err := e.apply(); err != nil {
 			return added, fmt.Errorf("change an accept rule in the %s chain of iptables: %w", e.chain, err)
 		}
-		if e.position != remove {
+		if e.position >= atEnd && e.chain != gate {
 			added++
+		}
+	}
+	return added, nil
+}
+
+// ensureShared returns the number of added rules. If other writers keep it from finishing, the next check goes on.
+func (g *Guard) ensureShared(r Rules) (added int, err error) {
+	closesGate := func(e edit) bool { return e.position == empty }
+	for range 4 {
+		edits, _, listErr := g.planShared(r)
+		n, err := applyEdits(edits)
+		if added += n; err != nil || listErr != nil || !slices.ContainsFunc(edits, closesGate) {
+			return added, errors.Join(listErr, err)
 		}
 	}
 	return added, nil
@@ -58,10 +78,24 @@ func applyEdits(edits []edit) (added int, err error) {
 func listShared(name string) (chains []sharedChain, err error) {
 	err = xtables.Each("filter", name, func(program *iptables.IPTables) error {
 		lines, err := program.List("filter", name)
-		if err == nil {
-			chains = append(chains, parseChain(program, name, lines))
+		if err != nil {
+			// iptables cannot read a chain that nft has written. The agent's probe finds out whether it blocks DNS.
+			if name == input && strings.Contains(err.Error(), "incompatible") {
+				return nil
+			}
+			return err
 		}
-		return err
+		c := parseChain(program, name, lines)
+		for _, r := range c.rules {
+			if _, listed := c.below[r.target]; !listed && (r.target == gate || r.leadsToPolicies()) {
+				if lines, err = program.List("filter", r.target); err != nil {
+					return err
+				}
+				c.below[r.target] = parseChain(program, r.target, lines).rules
+			}
+		}
+		chains = append(chains, c)
+		return nil
 	})
 	return chains, err
 }
@@ -77,19 +111,32 @@ func (g *Guard) planShared(r Rules) (edits []edit, awaited []string, err error) 
 	if err != nil {
 		return nil, nil, err // the unread chain may have the CNI's rule
 	}
-	want := []string{"-i " + r.Device + " ! -o " + calicoDevices, "! -i " + calicoDevices + " -o " + r.Device}
-	if awaited = g.jumps.missing(chains); len(awaited) > 0 {
-		if want = nil; r.Relay {
+	awaited = g.jumps.missing(chains)
+	hasCalico := func(c sharedChain) bool { return c.below[calicoChain] != nil }
+	calico := slices.ContainsFunc(chains, hasCalico) || hasCalicoTable()
+	for _, c := range chains {
+		var want []string
+		switch {
+		case len(awaited) > 0 && r.Relay:
 			want = []string{"-i " + r.Device + " -o " + r.Device} // these packets concern no pod of this node
+		case len(awaited) > 0:
+		case calico && !hasCalico(c): // its drops hold from the other table, but it accepts nothing in this one
+			want = []string{"-i " + r.Device, "-o " + r.Device}
+		default:
+			want = []string{"-i " + r.Device + " ! -o " + calicoDevices, "! -i " + calicoDevices + " -o " + r.Device}
 		}
+		edits = append(edits, c.planAfterOthers(want)...)
 	}
 	if !slices.ContainsFunc(chains, sharedChain.drops) {
 		awaited = nil
 	}
-	for _, c := range chains {
-		edits = append(edits, c.plan(want, c.drops(), c.afterOthers())...)
-	}
 	return edits, awaited, nil
+}
+
+// hasCalicoTable reports whether Calico runs with nftables.
+func hasCalicoTable() bool {
+	_, err := new(nftables.Conn).ListTableOfFamily("calico", nftables.TableFamilyIPv4)
+	return err == nil
 }
 
 // planClient is for a Nomad client, which has no CNI with policies. The rules in FORWARD also cover the packets between
@@ -124,6 +171,9 @@ func removeShared() (n int, err error) {
 		for _, c := range chains {
 			edits := c.plan(nil, false, c.anywhere())
 			_, editErr := applyEdits(edits)
+			if editErr == nil && name == forward {
+				editErr = c.program.ClearAndDeleteChain("filter", gate) // if it exists
+			}
 			if err = errors.Join(err, editErr); editErr == nil {
 				n += len(edits)
 			}

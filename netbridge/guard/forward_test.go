@@ -68,6 +68,13 @@ func TestPlaceInForward(t *testing.T) {
 			if got := r.targets(); got != c.want || len(drift) > 0 {
 				t.Errorf("got %q and the drift %q, want %q", got, drift, c.want)
 			}
+			if strings.Contains(c.want, "ours ours ") { // these rules use the gate
+				r.connected(t, "through the gate")
+				r.Must(func() error { _, err := Remove(t.Context()); return err })
+				if left := r.Run("iptables-save"); strings.Contains(left, Table) {
+					t.Errorf("left:\n%s", left)
+				}
+			}
 		})
 	}
 }
@@ -81,7 +88,9 @@ func TestRulesWaitForTheCNI(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", when, got, want)
 		}
 	}
+	const policy = "iptables -A KUBE-ROUTER-FORWARD -d 10.244.1.9 -j REJECT"
 	r.load(t, "DROP", "-j DOCKER-USER", "-j KUBE-ROUTER-FORWARD")
+	r.Run(policy)
 	r.ensure(t)
 	r.Run("iptables -D FORWARD -j KUBE-ROUTER-FORWARD")
 	r.ensure(t)
@@ -93,6 +102,7 @@ func TestRulesWaitForTheCNI(t *testing.T) {
 		t.Error("the relay does not forward meanwhile")
 	}
 	r.Run("iptables -I FORWARD -j KUBE-ROUTER-FORWARD")
+	r.Run(policy)
 	r.ensure(t)
 	expect("with the jump", "KUBE-ROUTER-FORWARD ours ours")
 
@@ -105,6 +115,7 @@ func TestRulesWaitForTheCNI(t *testing.T) {
 
 // On a new node, the agent cannot know that Calico's jump is still to come.
 func TestCalicoDecidesAboutItsPods(t *testing.T) {
+	t.Parallel() // it waits for packets that do not come
 	r := lab(t)
 	r.Run("ip link set cni0 down")
 	r.Run("ip link set cni0 name cali0123 up")

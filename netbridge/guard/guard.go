@@ -120,13 +120,12 @@ func (g *Guard) Ensure(ctx context.Context, r Rules, verify bool) (c Changes, er
 		return c, err
 	}
 	g.last.Store(&state{r, g.Applied})
-	edits, _, listErr := g.planShared(r)
-	var editErr error
-	c.Forward, editErr = applyEdits(edits)
+	var forwardErr error
+	c.Forward, forwardErr = g.ensureShared(r)
 	if c.Written && !takeover {
 		c.ConntrackDeleted, err = deleteMasqueraded(r)
 	}
-	return c, errors.Join(listErr, editErr, err)
+	return c, errors.Join(forwardErr, err)
 }
 
 // syncPeerSet reads the peer set from the kernel and corrects it.

@@ -43,9 +43,10 @@ func (j *policyJumps) missing(chains []sharedChain) (names []string) {
 	defer j.mu.Unlock()
 	now, present := time.Now(), map[string]bool{}
 	for _, c := range chains {
-		for _, r := range c.rules {
-			if r.leadsToPolicies() {
-				j.seen[r.target], present[r.target] = now, true
+		for name, rules := range c.below {
+			// kube-router inserts its jump before it has written any policy.
+			if slices.ContainsFunc(rules, sharedRule.decides) {
+				j.seen[name], present[name] = now, true
 			}
 		}
 	}

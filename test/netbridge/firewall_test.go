@@ -80,7 +80,7 @@ func TestFirewallHoldsPodsBack(t *testing.T) {
 		t.Helper()
 		eventually(t, want, time.Minute, func() bool { return strings.Contains(tryKubectl(c, args...), want) })
 	}
-	await("accept UDP and TCP from nbr0 to that address and port in the nftables chain site in",
+	await("accept UDP and TCP from nbr0 to that address and port in the chain site in",
 		"get", "node", devcluster.VirtualNode, `-o=jsonpath={.status.conditions[?(@.reason=="ClientNotReady")].message}`)
 	kubectl(t, c, "run", "held", "--image=busybox:1.36", "--restart=Never",
 		`--overrides={"spec": {"nodeName": "`+devcluster.VirtualNode+`"}}`, "--",

@@ -30,7 +30,7 @@ func unreachableFirst(t *testing.T, b *testbed, _ []*pod) {
 	await()
 	h.Run("ip link delete nb0")
 	h.start()
-	h.waitSettled()
+	eventually(t, "peers file", 20*time.Second, func() bool { _, err := os.Stat(h.dir + "/state/peers.json"); return err == nil })
 	h.kill()
 	h.Run(program + " remove --config " + h.config)
 	lock, err := os.Open(h.dir + "/state/agent.lock")

@@ -11,13 +11,14 @@ type nft ip >/dev/null 2>&1 || { apt-get update -qq && apt-get install -qqy nfta
 
 table="ip nktest$$"
 ranges='10.77.0.0/16, 10.78.0.0/20, 10.96.0.0/16, 10.244.0.0/16, 169.254.20.53, 172.27.0.0/16, 172.28.0.0/14'
-# rules ACTION prints the rules for the devices with a default route. Their own subnets stay reachable.
+# rules ACTION prints the rules for the devices that the machine has now, except those of clusters. Their own subnets
+# stay reachable.
 rules() {
-	for device in $(ip -4 route show default | grep -oP ' dev \K\S+' | sort -u); do
-		for subnet in $(ip -4 route show dev "$device" scope link | cut -d ' ' -f 1 | grep -v default); do
-			echo "oifname $device ip daddr $subnet accept"
+	for device in $(ip -br link | grep -oP '^(?!lo |nk|nb)[^@ ]+'); do
+		for subnet in $(ip -4 route show dev "$device" proto kernel 2>/dev/null | cut -d ' ' -f 1); do
+			echo "oifname \"$device\" ip daddr $subnet accept"
 		done
-		echo "oifname $device ip daddr { $ranges } $1"
+		echo "oifname \"$device\" ip daddr { $ranges } $1"
 	done
 }
 nft -f - <<END

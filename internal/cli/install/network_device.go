@@ -28,14 +28,6 @@ const nodeDeviceMeta = "node_device"
 // pinnedLabel is part of the patch for Talos, whose settings Kubernetes does not show.
 const pinnedLabel = translate.Domain + "/address-pinned"
 
-// firstNodeDevice returns nodeDevice for a store without settings.
-func (n *network) firstNodeDevice() string {
-	if n.installed {
-		return n.namespace.Meta[nodeDeviceMeta]
-	}
-	return nodedevice.Skipped
-}
-
 // planNodeDevice keeps nodeDeviceMeta current.
 func (n *network) planNodeDevice(ctx context.Context, p *Plan, device string) {
 	if n.namespace.Meta[nodeDeviceMeta] == device {

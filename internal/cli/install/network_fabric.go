@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/registry"
 )
@@ -38,7 +39,11 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	old, _ := yaml.Marshal(s) // settings and values always marshal
 	if errors.Is(err, registry.ErrNoSettings) {
 		s.DNS.AllNames = !n.installed || n.namespace.Meta[allNamesMeta] != ""
-		s.NodeDevice = n.firstNodeDevice()
+	}
+	if n.installed {
+		s.NodeDevice = cmp.Or(s.NodeDevice, n.namespace.Meta[nodeDeviceMeta])
+	} else if errors.Is(err, registry.ErrNoSettings) {
+		s.NodeDevice = nodedevice.Skipped
 	}
 	if !n.installed && s.DNS.AllNames {
 		n.namespace.Meta[allNamesMeta] = "true"

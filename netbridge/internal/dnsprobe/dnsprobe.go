@@ -27,7 +27,7 @@ import (
 // device is the probe's port on the bridge.
 const device = "nbprobe0"
 
-// Firewalls returns the nftables chains of other programs that filter the packets for this machine.
+// Firewalls returns the chains of other programs that filter the packets for this machine.
 func Firewalls() (names []string) {
 	chains, _ := new(nftables.Conn).ListChains() // none after an error, which the agent's own rules report
 	for _, c := range chains {
@@ -38,6 +38,9 @@ func Firewalls() (names []string) {
 		if ipv4 && !known && c.Type == nftables.ChainTypeFilter && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookInput {
 			names = append(names, c.Table.Name+" "+c.Name)
 		}
+	}
+	if tables, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names"); strings.Contains(string(tables), "filter") {
+		names = append(names, "INPUT of iptables-legacy")
 	}
 	return names
 }
