@@ -33,6 +33,7 @@ func newClusterTestbed(t *testing.T) *testbed {
 func patiently(_ *dns.Msg, c *dns.Client) { c.Timeout = time.Minute }
 
 func TestAReachableClusterHasTheLastWord(t *testing.T) {
+	t.Parallel() // it waits for three timeouts
 	b := newClusterTestbed(t)
 	for _, name := range []string{"blocked.example.", "hidden.example.", "stuck.example."} {
 		if m := b.try(name, dns.TypeA, patiently); m == nil || m.Rcode == dns.RcodeSuccess || b.others.queries.Load() > 0 {

@@ -1,17 +1,22 @@
 package resolver
 
 import (
+	"net/netip"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/miekg/dns"
-	"k8s.io/utils/lru"
 )
 
 const (
-	// cacheSize is the maximum number of cached answers.
-	cacheSize = 10000
+	// cacheBytes is the memory of the cache.
+	cacheBytes = 16 << 20
+	// entryBytes, userBytes and accountBytes are the memory of an entry without its name and message, of each of its
+	// users, and of a caller that uses any. They include the unused room of maps and slices.
+	entryBytes, userBytes, accountBytes = 384, 112, 256
+	// maxUsers limits the search among the users of an entry. That many keep it for all others, too.
+	maxUsers = 512
 	// maxTTL limits the TTL of an answer.
 	maxTTL = time.Hour
 	// maxNegativeTTL limits the TTL of a negative answer. RFC 2308 allows hours, but pods must find a new Service soon.
@@ -36,97 +41,121 @@ type question struct {
 	zone string
 }
 
-// cacheEntry is a cached DNS answer. The server's EDNS options (the OPT record) are not stored.
+// cacheEntry is a cached DNS answer.
 type cacheEntry struct {
-	msg     *dns.Msg
-	stored  time.Time
-	expires time.Time
-	// retryAt is the time of the next query after a failure, in Unix nanoseconds.
-	retryAt atomic.Int64
+	question question
+	response *response
+	stored   time.Time
+	// retryAt is the time of the next query after a failure.
+	retryAt time.Time
+	users   []*cacheUse
 }
 
+// cacheUse says that a caller has asked for an entry.
+type cacheUse = charge[netip.Addr, *cacheEntry]
+
+func (e *cacheEntry) bytes() int { return entryBytes + len(e.question.name) + cap(e.response.wire) }
+
+// cache keeps an entry while any caller uses it. Each user is charged for the whole entry. When the cache is full, the
+// caller with the most bytes gives up its oldest use. So a flood replaces only its own entries, even if it also asks
+// for those of others.
 type cache struct {
-	lru *lru.Cache
-	now func() time.Time
+	now   func() time.Time
+	limit int
+
+	mu      sync.Mutex
+	entries map[question]*cacheEntry
+	uses    ledger[netip.Addr, *cacheEntry]
+	// bytes is the memory of the entries and their uses.
+	bytes int
 }
 
-func newCache() *cache { return &cache{lru.New(cacheSize), time.Now} }
+func newCache() *cache {
+	return &cache{now: time.Now, limit: cacheBytes, entries: map[question]*cacheEntry{}}
+}
 
-// put caches a successful answer or an NXDOMAIN answer. It ignores truncated answers.
-func (c *cache) put(q question, m *dns.Msg) {
-	if m.Truncated || m.Rcode != dns.RcodeSuccess && m.Rcode != dns.RcodeNameError {
+// put caches a successful answer or an NXDOMAIN answer for the callers. It ignores truncated answers.
+func (c *cache) put(q question, r *response, callers []netip.Addr) {
+	if len(callers) == 0 || headerOf(r.wire).Bits&flagTruncated != 0 ||
+		r.rcode != dns.RcodeSuccess && r.rcode != dns.RcodeNameError {
 		return
 	}
-	now := c.now()
-	c.lru.Add(q, &cacheEntry{msg: m, stored: now, expires: now.Add(ttl(q, m))})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[q]
+	if e == nil {
+		e = &cacheEntry{question: q}
+		c.entries[q] = e
+	} else {
+		c.bytes -= e.bytes()
+	}
+	e.response, e.stored, e.retryAt = r, c.now(), time.Time{}
+	c.bytes += e.bytes()
+	for _, u := range e.users {
+		c.uses.resize(u, e.bytes())
+	}
+	for _, caller := range callers {
+		c.use(e, caller)
+	}
+	c.makeRoom()
 }
 
 // delayRetry makes the resolver serve the stale answer for the next retryInterval, without a new query.
 func (c *cache) delayRetry(q question) {
-	if v, ok := c.lru.Get(q); ok {
-		v.(*cacheEntry).retryAt.Store(c.now().Add(retryInterval).UnixNano())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.entries[q]; e != nil {
+		e.retryAt = c.now().Add(retryInterval)
 	}
 }
 
-// ttl returns how long to cache an answer: the lowest TTL of its records.
-func ttl(q question, m *dns.Msg) time.Duration {
-	limit, records := maxTTL, m.Answer
-	if isNegative(q, m) {
-		limit = maxNegativeTTL
-		// Even a negative answer can have records in its answer section: a CNAME whose target does not exist.
-		records = slices.Clone(m.Answer)
-		for _, rr := range m.Ns {
-			if soa, ok := rr.(*dns.SOA); ok {
-				limit = min(limit, time.Duration(soa.Minttl)*time.Second)
-				records = append(records, rr)
-			}
-		}
-		if len(records) == 0 {
-			return 0 // no SOA record gives a TTL (RFC 2308, section 5)
-		}
+// get returns the cached answer, or nil if there is none. noRetry reports whether the answer has expired, and the last
+// query failed a moment ago. The caller must then use the expired answer.
+func (c *cache) get(q question, caller netip.Addr) (a *answer, noRetry bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[q]
+	if e == nil {
+		return nil, false
 	}
-	for _, rr := range records {
-		limit = min(limit, time.Duration(rr.Header().Ttl)*time.Second)
-	}
-	return limit
-}
-
-// isNegative reports whether m says that the name does not exist, or has no record of the requested type.
-func isNegative(q question, m *dns.Msg) bool {
-	return m.Rcode == dns.RcodeNameError || !slices.ContainsFunc(m.Answer, func(rr dns.RR) bool {
-		return q.qtype == dns.TypeANY || rr.Header().Rrtype == q.qtype
-	})
-}
-
-// get returns a copy of the cached answer, or nil if there is none. It subtracts the answer's age from the TTLs.
-//   - stale reports whether the answer has expired. Its TTLs are then staleTTL.
-//   - noRetry reports whether the last query failed a moment ago. The caller must then use the expired answer.
-func (c *cache) get(q question) (m *dns.Msg, stale, noRetry bool) {
-	v, ok := c.lru.Get(q)
-	if !ok {
-		return nil, false, false
-	}
-	e := v.(*cacheEntry)
 	now := c.now()
-	if now.After(e.expires.Add(staleLimit)) {
-		c.lru.Remove(q)
-		return nil, false, false
-	}
-	stale = !now.Before(e.expires)
-	m = e.msg.Copy()
-	age := uint32(now.Sub(e.stored) / time.Second)
-	for _, section := range [][]dns.RR{m.Answer, m.Ns, m.Extra} {
-		for _, rr := range section {
-			h := rr.Header()
-			switch {
-			case stale:
-				h.Ttl = uint32(staleTTL / time.Second)
-			case h.Ttl > age:
-				h.Ttl -= age
-			default:
-				h.Ttl = 0
-			}
+	age := now.Sub(e.stored)
+	if age > e.response.ttl+staleLimit {
+		for len(e.users) > 0 {
+			c.giveUp(e.users[0])
 		}
+		return nil, false
 	}
-	return m, stale, stale && now.UnixNano() < e.retryAt.Load()
+	c.use(e, caller)
+	c.makeRoom()
+	a = &answer{response: e.response, age: age, stale: age >= e.response.ttl}
+	return a, a.stale && now.Before(e.retryAt)
+}
+
+func (c *cache) use(e *cacheEntry, caller netip.Addr) {
+	if i := slices.IndexFunc(e.users, func(u *cacheUse) bool { return u.account.holder == caller }); i >= 0 {
+		e.users[i].markUsed()
+	} else if len(e.users) < maxUsers {
+		e.users = append(e.users, c.uses.add(caller, e, e.bytes()))
+		c.bytes += userBytes
+	}
+}
+
+func (c *cache) giveUp(u *cacheUse) {
+	e := u.value
+	c.uses.remove(u)
+	c.bytes -= userBytes
+	e.users = slices.DeleteFunc(e.users, func(other *cacheUse) bool { return other == u })
+	if len(e.users) == 0 {
+		delete(c.entries, e.question)
+		c.bytes -= e.bytes()
+	} else if len(e.users) < cap(e.users)/2 {
+		e.users = slices.Clone(e.users)
+	}
+}
+
+func (c *cache) makeRoom() {
+	for c.bytes+len(c.uses.accounts)*accountBytes > c.limit {
+		c.giveUp(c.uses.largest().oldest())
+	}
 }

@@ -4,4 +4,7 @@
 //
 // It caches answers for their TTL, and keeps them for one more day. If no server answers in time, it returns the old
 // answer (RFC 8767). If many pods ask the same question at once, it sends only one query.
+//
+// Each source address has a share of the open queries, the connections and the cache, and its own UDP socket. So a
+// flood from one pod takes nothing that the others need.
 package resolver

@@ -44,16 +44,15 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// check returns when it is known whether the servers are reachable.
-func (r *reach) check() {
+// check returns a channel that is closed when it is known whether the servers are reachable.
+func (r *reach) check() <-chan struct{} {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.verdict == nil {
 		r.verdict = make(chan struct{})
 		go r.probeUntilReachable(r.outage, r.verdict)
 	}
-	verdict := r.verdict
-	r.mu.Unlock()
-	<-verdict
+	return r.verdict
 }
 
 func (r *reach) probeUntilReachable(outage, verdict chan struct{}) {
@@ -83,7 +82,7 @@ func probe(z *Zone) bool {
 	for again := true; again; again = timeutil.Sleep(ctx, probeInterval) {
 		for _, server := range z.Servers {
 			go func() {
-				if _, err := dns.ExchangeContext(ctx, new(dns.Msg).SetQuestion(z.Domains[0], dns.TypeSOA), server); err == nil {
+				if _, err := exchangeUDP(ctx, new(dns.Msg).SetQuestion(z.Domains[0], dns.TypeSOA), server); err == nil {
 					answered()
 				}
 			}()

@@ -1,21 +1,16 @@
 package resolver
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/miekg/dns"
-	"golang.org/x/sync/singleflight"
-	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 )
 
@@ -26,6 +21,8 @@ const (
 	// staleDelay is how long the resolver waits for a server before it returns an expired answer from the cache. RFC
 	// 8767 calls this the client response timer.
 	staleDelay = 500 * time.Millisecond
+	// turnTimeout is how long a query waits for its turn to ask a server. After that, the pod would not get the answer.
+	turnTimeout = 4 * time.Second
 	// udpSize is the largest UDP answer that needs no fragmentation (RFC 9715).
 	udpSize = 1232
 )
@@ -36,6 +33,8 @@ const (
 	FromCache  = "cache"
 	FromStale  = "stale"
 	Failed     = "failed"
+	// limited is a failure because the caller has its share.
+	limited = "limited"
 )
 
 // Resolver is a caching DNS forwarder. It is safe for concurrent use.
@@ -45,17 +44,25 @@ type Resolver struct {
 
 	zones   atomic.Pointer[[]Zone]
 	cache   *cache
-	queries singleflight.Group
-	cluster reach
-	stopped atomic.Bool
-	// refusals limits the log lines about refused names.
-	refusals rate.Sometimes
+	lookups lookups
+	packer  packer
+	// queries has the queries that wait for something, and connections those of TCP.
+	queries, connections *quota
+	cluster              reach
+	stopped              atomic.Bool
+	// These limit the log lines about refused names, callers above their share, and failed lookups.
+	refusals, excesses, failures rate.Sometimes
 }
 
 // New returns a resolver without zones. It cannot answer until you call SetZones. The callback `count` is for metrics:
 // it gets the zone and the source of each answer, such as [FromCache].
 func New(log hclog.Logger, count func(zone, source string)) *Resolver {
-	r := &Resolver{count: count, log: log, cache: newCache(), refusals: rate.Sometimes{Interval: time.Minute}}
+	r := &Resolver{
+		count: count, log: log, cache: newCache(), packer: newPacker(),
+		queries: newQuota(queriesEach, queriesInAll), connections: newQuota(connectionsEach, connectionsInAll),
+		refusals: rate.Sometimes{Interval: time.Minute}, excesses: rate.Sometimes{Interval: time.Minute},
+		failures: rate.Sometimes{Interval: time.Second},
+	}
 	r.SetZones(nil)
 	r.cluster = reach{
 		outage: make(chan struct{}),
@@ -82,211 +89,207 @@ func (r *Resolver) SetZones(zones []Zone) { r.zones.Store(&zones) }
 // Serve starts to listen on the address with UDP and TCP, and stops when ctx ends. It works even if
 // the machine does not have the address yet.
 func (r *Resolver) Serve(ctx context.Context, address string) error {
-	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
-		controlErr := c.Control(func(fd uintptr) {
-			err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1)
-		})
-		return cmp.Or(controlErr, err)
-	}}
-	packets, err := lc.ListenPacket(ctx, "udp4", address)
+	// TCP is first, because only this fails if another resolver has the port.
+	conns, err := listenTCP(ctx, address)
 	if err != nil {
 		return fmt.Errorf("listen for DNS: %w", err)
 	}
-	conns, err := lc.Listen(ctx, "tcp4", address)
-	if err != nil {
-		_ = packets.Close()
+	if err := r.serveUDP(ctx, address); err != nil {
+		_ = conns.Close()
 		return fmt.Errorf("listen for DNS: %w", err)
 	}
-	context.AfterFunc(ctx, func() { r.stopped.Store(true) })
-	for _, s := range []*dns.Server{{PacketConn: packets}, {Listener: conns}} {
-		s.Handler = r
-		context.AfterFunc(ctx, func() { _ = s.Shutdown() }) // fails if the server has already stopped
-		go func() {
-			if err := s.ActivateAndServe(); err != nil && ctx.Err() == nil {
-				r.log.Error("DNS server stopped", "error", err)
-			}
-		}()
-	}
+	context.AfterFunc(ctx, func() {
+		r.stopped.Store(true)
+		_ = conns.Close() // nothing is left to do if that fails
+	})
+	go r.serveTCP(ctx, conns)
 	return nil
 }
 
 // ServeDNS answers a query. It implements [dns.Handler].
-func (r *Resolver) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
-	if len(req.Question) != 1 || req.Opcode != dns.OpcodeQuery {
-		reply(w, req, new(dns.Msg).SetRcode(req, dns.RcodeNotImplemented))
+func (r *Resolver) ServeDNS(w dns.ResponseWriter, m *dns.Msg) {
+	_, udp := w.LocalAddr().(*net.UDPAddr)
+	reply := make(chan []byte, 1)
+	r.handle(context.Background(), newRequest(m, callerAt(w.RemoteAddr()), udp), func(wire []byte) { reply <- wire })
+	_, _ = w.Write(<-reply) // the client retries if it gets no answer
+}
+
+// callerAt returns the IP address of a UDP or TCP address.
+func callerAt(address net.Addr) netip.Addr {
+	if a, ok := address.(interface{ AddrPort() netip.AddrPort }); ok {
+		return a.AddrPort().Addr().Unmap()
+	}
+	return netip.Addr{}
+}
+
+// handle calls send once, which must not block. It does that itself if the answer needs neither a server nor much work,
+// or if the caller has its share. Only otherwise does it start a goroutine.
+func (r *Resolver) handle(ctx context.Context, req *request, send func([]byte)) {
+	switch {
+	case req.rejection != dns.RcodeSuccess:
+		send(req.fail(req.rejection))
+		return
+	case req.question == identityQuestion:
+		send(req.pack(&dns.Msg{Answer: []dns.RR{dns.Copy(identity)}}))
 		return
 	}
-	switch req.Question[0].Qtype {
-	case dns.TypeAXFR, dns.TypeIXFR:
-		reply(w, req, new(dns.Msg).SetRcode(req, dns.RcodeRefused))
+	q, zones := req.key(), *r.zones.Load()
+	zone := findZone(zones, q.name)
+	switch {
+	case zone == nil:
+		send(req.fail(dns.RcodeServerFailure))
+		return
+	case zone.Refusal != "":
+		send(r.refuse(req, zone))
 		return
 	}
-	if req.Question[0] == identityQuestion {
-		reply(w, req, &dns.Msg{Answer: []dns.RR{dns.Copy(identity)}})
-		return
+	by := &asker{caller: req.caller}
+	a, source := r.lookUp(by, q, zone, zones)
+	if large := a != nil && a.isLarge(); by.heldBack || large {
+		if t := r.queries.admit(ctx, holder{req.caller, zone.Name}); t != nil {
+			go func() {
+				defer t.release()
+				by := &asker{caller: req.caller, ticket: t}
+				a, source := r.lookUp(by, q, zone, zones)
+				send(r.reply(req, by, zone, a, source))
+				r.lookups.finish(by)
+			}()
+			return
+		}
+		if by.heldBack = true; large {
+			a = nil
+		}
 	}
-	zones := *r.zones.Load()
-	zone := findZone(zones, dns.CanonicalName(req.Question[0].Name))
-	if zone != nil && zone.Refusal != "" {
-		r.refuse(w, req, zone)
-		return
-	}
-	if zone == nil {
-		reply(w, req, new(dns.Msg).SetRcode(req, dns.RcodeServerFailure))
-		return
-	}
-	m, source := r.lookUp(questionOf(req), zone, zones)
-	if m == nil {
-		m, source = new(dns.Msg).SetRcode(req, dns.RcodeServerFailure), Failed
-	}
-	r.count(zone.Name, source)
-	reply(w, req, m)
+	send(r.reply(req, by, zone, a, source))
 }
 
 // refuse answers with the zone's reason as an Extended DNS Error (RFC 8914), which dig prints.
-func (r *Resolver) refuse(w dns.ResponseWriter, req *dns.Msg, zone *Zone) {
-	r.refusals.Do(func() { r.log.Warn("refused a DNS query", "name", req.Question[0].Name, "reason", zone.Refusal) })
+func (r *Resolver) refuse(req *request, zone *Zone) []byte {
+	r.refusals.Do(func() { r.log.Warn("refused a DNS query", "name", req.question.Name, "reason", zone.Refusal) })
 	r.count(zone.Name, Failed)
-	reply(w, req, new(dns.Msg).SetRcode(req, dns.RcodeRefused),
-		&dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotSupported, ExtraText: zone.Refusal})
+	return req.fail(dns.RcodeRefused, &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotSupported, ExtraText: zone.Refusal})
 }
 
-// reply sends m, a new or cached answer, as the answer to req. A client with EDNS also gets the options.
-func reply(w dns.ResponseWriter, req, m *dns.Msg, options ...dns.EDNS0) {
-	m.Id, m.Response, m.RecursionDesired, m.RecursionAvailable = req.Id, true, req.RecursionDesired, true
-	m.Question = req.Question // keep the client's upper and lower case
-	size := dns.MinMsgSize
-	if opt := req.IsEdns0(); opt != nil {
-		m.SetEdns0(udpSize, opt.Do()).IsEdns0().Option = options
-		size = max(size, min(int(opt.UDPSize()), udpSize))
+// reply returns the message for the result of [Resolver.lookUp], and counts it.
+func (r *Resolver) reply(req *request, by *asker, zone *Zone, a *answer, source string) []byte {
+	ctx := context.Background()
+	if by.ticket != nil {
+		ctx = by.ticket.ctx
 	}
-	if _, udp := w.LocalAddr().(*net.UDPAddr); !udp {
-		size = dns.MaxMsgSize
-	}
-	shuffle(m.Answer)
-	shuffle(m.Extra)
-	m.Truncate(size)
-	_ = w.WriteMsg(m) // the client retries if it gets no answer
-}
-
-// shuffle gives the addresses and mail servers of each name a random order, like CoreDNS's plugin loadbalance. Most
-// programs use the first address, so a cached order would send all of them to one pod. Other records keep their place.
-func shuffle(records []dns.RR) {
-	first := 0 // of the records with the current name and type
-	for i, rr := range records {
-		h, set := rr.Header(), records[first].Header()
-		if h.Rrtype != set.Rrtype || h.Name != set.Name {
-			first = i
-		}
-		if h.Rrtype == dns.TypeA || h.Rrtype == dns.TypeAAAA || h.Rrtype == dns.TypeMX {
-			other := first + rand.IntN(i-first+1)
-			records[i], records[other] = records[other], rr
+	if a != nil && (by.ticket == nil || by.ticket.hold(len(a.wire))) {
+		if wire, err := r.packer.pack(ctx, req, a); err == nil {
+			r.count(zone.Name, source)
+			return wire
 		}
 	}
+	if !by.heldBack && ctx.Err() == nil {
+		r.count(zone.Name, Failed)
+		return req.fail(dns.RcodeServerFailure)
+	}
+	r.logExcess(req.caller, "open queries")
+	r.count(zone.Name, limited)
+	return req.fail(dns.RcodeServerFailure,
+		&dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: "too many open queries from this address"})
 }
 
-func questionOf(req *dns.Msg) question {
-	first := req.Question[0]
-	q := question{name: dns.CanonicalName(first.Name), qtype: first.Qtype, qclass: first.Qclass,
-		checkingDisabled: req.CheckingDisabled}
-	if opt := req.IsEdns0(); opt != nil {
-		q.dnssec = opt.Do()
-	}
-	return q
+func (r *Resolver) logExcess(caller netip.Addr, what string) {
+	r.excesses.Do(func() { r.log.Warn("a caller is above its share of the name server", "address", caller, "of", what) })
 }
 
 // resolve returns an answer and its source. The answer is nil if no server answered and the cache
 // has none. lost is nil, or the result of [reach.lost] for the zone's servers.
-func (r *Resolver) resolve(q question, zone *Zone, lost <-chan struct{}) (*dns.Msg, string) {
+func (r *Resolver) resolve(by *asker, q question, zone *Zone, lost <-chan struct{}) (*answer, string) {
 	q.zone = zone.Name
-	cached, stale, noRetry := r.cache.get(q)
+	cached, noRetry := r.cache.get(q, by.caller)
 	switch {
-	case noRetry:
-		return cached, FromStale
-	case cached != nil && !stale:
-		return cached, FromCache
-	case cached != nil && isClosed(lost):
-		return cached, FromStale
-	case isClosed(lost), len(zone.Servers) == 0:
-		return nil, Failed
+	case noRetry, cached != nil && !cached.stale, isClosed(lost), len(zone.Servers) == 0:
+	case by.ticket == nil:
+		by.heldBack = true
+	default:
+		// If the server does not answer within staleDelay, return the expired answer from the cache. But if that answer
+		// is negative ("no such name"), keep waiting. The name may exist by now, and a distant server can need longer
+		// than staleDelay.
+		var timeout <-chan time.Time
+		if cached != nil && !cached.negative {
+			timeout = time.After(staleDelay)
+		}
+		if fresh := r.await(by, q, zone, timeout, lost); fresh != nil {
+			return &answer{response: fresh}, FromServer
+		}
+		cached, _ = r.cache.get(q, by.caller) // no ticket counts the first one, so it is not kept during the wait
 	}
-	// Run the query in the background. It continues after this call has returned, because other callers and the cache
-	// also need the answer.
-	result := r.queries.DoChan(fmt.Sprint(zone.Servers, q), func() (any, error) {
-		if lost != nil {
-			defer time.AfterFunc(probeInterval, r.cluster.check).Stop()
+	switch {
+	case cached == nil:
+		return nil, Failed
+	case cached.stale:
+		return cached, FromStale
+	}
+	return cached, FromCache
+}
+
+// await joins or starts the lookup of a question, and returns its result, or nil. After the timeout, the lookup
+// continues, because the cache also needs the answer.
+func (r *Resolver) await(by *asker, q question, zone *Zone, timeout <-chan time.Time, lost <-chan struct{}) *response {
+	key, t := lookupKey{q, fmt.Sprint(zone.Servers)}, by.ticket
+	// A lookup exists only once it has its turn. So nobody waits in the line of another caller.
+	l := r.lookups.join(key, by, nil)
+	if l == nil {
+		select {
+		case t.turns <- struct{}{}:
+		case <-time.After(turnTimeout):
+			by.heldBack = true
+			return nil
+		case <-t.ctx.Done():
+			return nil
+		case <-timeout:
+			return nil
+		case <-lost:
+			return nil
 		}
-		m, err := query(zone.Servers, q)
-		if err != nil {
-			r.cache.delayRetry(q)
-			if lost != nil {
-				r.cluster.check()
-			}
-			return nil, err
+		started := false
+		l = r.lookups.join(key, by, func(l *lookup) {
+			started = true
+			go func() {
+				r.run(l, zone.Servers, lost != nil)
+				<-t.turns
+			}()
+		})
+		if !started {
+			<-t.turns
 		}
-		r.cache.put(q, m)
-		return m, nil
-	})
-	// If the server does not answer within staleDelay, return the expired answer from the cache. But if that answer is
-	// negative ("no such name"), keep waiting. The name may exist by now, and a distant server can need longer than
-	// staleDelay.
-	var timeout <-chan time.Time
-	if cached != nil && !isNegative(q, cached) {
-		timer := time.NewTimer(staleDelay)
-		defer timer.Stop()
-		timeout = timer.C
 	}
 	select {
-	case res := <-result:
-		if res.Err == nil {
-			return res.Val.(*dns.Msg).Copy(), FromServer
-		}
-		r.log.Debug("DNS query failed", "name", q.name, "zone", zone.Name, "error", res.Err)
-	case <-timeout:
+	case <-l.done:
+		by.joined = slices.Delete(by.joined, len(by.joined)-1, len(by.joined)) // a ticket counts only one result
+		return l.result
 	case <-lost:
+		r.lookups.leave(l, by) // the next server needs the turn
+	case <-t.ctx.Done():
+	case <-timeout:
 	}
-	if cached != nil {
-		return cached, FromStale
-	}
-	return nil, Failed
+	return nil
 }
 
-// query asks up to three DNS servers in order, and returns the first answer. With fewer than three servers, it asks the
-// first server a second time, because a packet may have been lost.
-func query(servers []string, q question) (*dns.Msg, error) {
-	m := &dns.Msg{Question: []dns.Question{{Name: q.name, Qtype: q.qtype, Qclass: q.qclass}}}
-	m.RecursionDesired, m.CheckingDisabled = true, q.checkingDisabled
-	m.SetEdns0(udpSize, q.dnssec)
-	var errs []error
-	attempts := slices.Concat(servers, servers)
-	for _, server := range attempts[:min(len(attempts), 3)] {
-		answer, err := exchange(m, server)
-		if err == nil {
-			return answer, nil
+// run asks the servers, and caches the answer. With watched, they are those of [reach].
+func (r *Resolver) run(l *lookup, servers []string, watched bool) {
+	defer r.lookups.end(l)
+	if watched {
+		defer time.AfterFunc(probeInterval, func() { r.cluster.check() }).Stop()
+	}
+	q := l.key.question
+	result, err := query(l.ctx, servers, q, func(bytes int) bool { return r.lookups.reserve(l, bytes) })
+	switch {
+	case err == nil:
+		l.result = result
+		r.cache.put(q, result, r.lookups.callers(l))
+	case l.ctx.Err() == nil: // otherwise, the error says nothing about the servers
+		r.failures.Do(func() { r.log.Debug("DNS query failed", "name", q.name, "zone", q.zone, "error", err) })
+		r.cache.delayRetry(q)
+		if watched {
+			select {
+			case <-r.cluster.check():
+			case <-l.ctx.Done():
+			}
 		}
-		errs = append(errs, fmt.Errorf("%s: %w", server, err))
 	}
-	return nil, errors.Join(errs...)
-}
-
-// exchange sends the query with UDP, and again with TCP if the answer is truncated. If the server
-// reports a failure, exchange returns an error, so that another server or a stale answer is used.
-func exchange(m *dns.Msg, server string) (*dns.Msg, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
-	defer cancel()
-	m = m.Copy()
-	m.Id = dns.Id()
-	answer, _, err := (&dns.Client{UDPSize: udpSize, Timeout: queryTimeout}).ExchangeContext(ctx, m, server)
-	if err == nil && answer.Truncated {
-		answer, _, err = (&dns.Client{Net: "tcp", Timeout: queryTimeout}).ExchangeContext(ctx, m, server)
-	}
-	if err != nil {
-		return nil, err
-	}
-	switch answer.Rcode {
-	case dns.RcodeServerFailure, dns.RcodeRefused, dns.RcodeNotImplemented:
-		return nil, fmt.Errorf("the server returned %s", dns.RcodeToString[answer.Rcode])
-	}
-	answer.Extra = slices.DeleteFunc(answer.Extra, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeOPT })
-	return answer, nil
 }
