@@ -106,11 +106,15 @@ func (n nomadSource) wanted(p *importPass, s serviceImport) (map[string]*discove
 	}
 	wanted := map[string]*discoveryv1.EndpointSlice{}
 	var unusable []string
+	doubtful := map[nomadwatch.Doubt][]string{}
 	for _, in := range instances {
 		addr, ok := endpointAddress(in.Address, in.Port)
 		if !ok {
 			unusable = append(unusable, fmt.Sprintf("%.64q port %d", in.Address, in.Port))
 			continue
+		}
+		if in.Doubt != nomadwatch.NoDoubt {
+			doubtful[in.Doubt] = append(doubtful[in.Doubt], in.Job)
 		}
 		name := fmt.Sprintf("%s-nomad-%.8x", s.svc.Name, sha256.Sum256(fmt.Appendln(nil, in.Allocation, addr, in.Port)))
 		// In doubt, nothing changes. The EndpointSlices remember that through a restart of the controller.
@@ -130,7 +134,20 @@ func (n nomadSource) wanted(p *importPass, s serviceImport) (map[string]*discove
 		p.nomadProblems.add(s.svc, nomadProblem("instances without a port or a routable IPv4 address are left out, such as "+
 			"%s: change port, address or address_mode in the job's service block", slices.Min(unusable)))
 	}
+	for doubt, jobs := range doubtful {
+		p.nomadProblems.add(s.svc, nomadProblem("in the job %.80q, %s", slices.Min(jobs), doubtTexts[doubt]))
+	}
 	return wanted, true
+}
+
+// doubtTexts has the effect and the fix for each doubt. A job's definition can have secrets, so none quotes it.
+var doubtTexts = map[nomadwatch.Doubt]string{
+	nomadwatch.NotRun: "Nomad reports a check of this service only for another one, so the instance is an endpoint " +
+		"without it: give the check a new name that no other check of the group has",
+	nomadwatch.Mixed: "the checks of several service blocks cannot be told apart, so each counts for all of them: " +
+		"give each check its own name, and use no variables in the names of blocks that share a port",
+	nomadwatch.NoResult: "an instance has no result for its checks, so it stays as it is, and a new one waits: " +
+		"compare the job with nomad alloc checks, and give each check its own name without variables",
 }
 
 // problemOf explains why endpoints are missing or old. tagged counts the instances that have the wanted tag.

@@ -70,6 +70,30 @@ func TestEndpointsOfANamespaceAreBounded(t *testing.T) {
 	}
 }
 
+func TestEachDoubtHasOneEvent(t *testing.T) {
+	for doubt, want := range map[nomadwatch.Doubt]string{
+		nomadwatch.NotRun: "a new name", nomadwatch.Mixed: "cannot be told apart",
+		nomadwatch.NoResult: "nomad alloc checks",
+	} {
+		state := nomadwatch.State{Answered: true, Instances: []nomadwatch.Instance{
+			{Job: "c", Address: "192.0.2.1", Port: 1, Doubt: doubt, Tags: []string{"web"}},
+			{Job: "b", Address: "192.0.2.1", Port: 2, Doubt: doubt, Tags: []string{"web"}, Health: nomadwatch.Unhealthy},
+			{Job: "a", Address: "192.0.2.1", Port: 3, Doubt: doubt},
+		}}
+		from := nomadSource{state: func(nomadimport.Service) nomadwatch.State { return state }}
+		i, events := nomadImporter()
+		svc := service(map[string]string{nomadimport.AnnotationTag: "web"},
+			corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}})
+		wanted, _ := from.wanted(i.begin(), serviceImport{svc: svc})
+		close(events)
+		if event := <-events; len(wanted) != 1 || len(events) > 0 || !strings.Contains(event, want) ||
+			!strings.Contains(event, `job "b"`) {
+			t.Errorf("got %d endpoints, the event %q and %d more, want 1 and only %q",
+				len(wanted), event, len(events), want)
+		}
+	}
+}
+
 func TestManyProblemsWaitForLaterPasses(t *testing.T) {
 	i, events := nomadImporter()
 	for _, want := range []int{eventsPerPass, eventsPerPass + 1, eventsPerPass + 1} {

@@ -153,11 +153,15 @@ func (m *imports) runInstance(port int) {
 		}
 	})}
 	go func() { _ = server.Serve(l) }()
-	job, err := m.nomad.Jobs().ParseHCL(strings.ReplaceAll(instanceJob, "PORT", fmt.Sprint(port)), false)
+	m.register(strings.ReplaceAll(instanceJob, "PORT", fmt.Sprint(port)))
+	m.t.Cleanup(func() { m.stopInstance(port); _ = server.Close() })
+}
+
+func (m *imports) register(hcl string) {
+	job, err := m.nomad.Jobs().ParseHCL(hcl, false)
 	harness.Must(m.t, err)
 	_, _, err = m.nomad.Jobs().Register(job, nil)
 	harness.Must(m.t, err)
-	m.t.Cleanup(func() { m.stopInstance(port); _ = server.Close() })
 }
 
 func (m *imports) stopInstance(port int) {
@@ -216,6 +220,9 @@ func (m *imports) awaitEvent(service, text string) {
 // run has the cases that leave the cluster alone.
 func (m *imports) run() {
 	const key = nomadimport.AnnotationImport
+	var blocks sync.WaitGroup
+	defer blocks.Wait()
+	blocks.Go(func() { m.t.Run("service blocks", m.testBlocks) })
 	for _, name := range []string{"api", "odd", "unchecked"} {
 		m.create(name, key, "team/"+name)
 	}
@@ -247,6 +254,7 @@ func (m *imports) run() {
 	m.await("api", steady, slow)
 	m.stopInstance(slow)
 	before := m.await("api", steady)
+	blocks.Wait()
 
 	// A controller starts without Nomad, and the next one with it.
 	address := m.settings.Nomad.Address

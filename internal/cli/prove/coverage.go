@@ -67,6 +67,8 @@ var coverage = map[string]cover{
 	"CSIVolumeAt":       {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
 	"CSIClaimed":        {Reason: "needs a CSI plugin in Nomad; make test-storage has one"},
 	"HiddenAllocation":  {Reason: "needs a second token and namespace; TestClientToken has them"},
+	"RegistrationID":    {Reason: "only the pod network's import uses it; TestDemo of test/netbridge has such blocks"},
+	"CheckID":           {Reason: "only the pod network's import uses it; TestDemo of test/netbridge has such checks"},
 	"NoCSIMount":        {Reason: "needs a CSI plugin in Nomad that fails"},
 	"ImageCollection":   {Reason: "Nomad collects an image only after image_delay, which is a day"},
 	"CollectionReports": {Reason: "needs a client that loses a report; TestLostReportOfFailedSetup has one"},

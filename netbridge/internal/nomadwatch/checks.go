@@ -3,7 +3,7 @@ package nomadwatch
 import (
 	"context"
 	"maps"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,15 +28,25 @@ type checks struct {
 // restart of Nomad.
 type results struct {
 	readers int
-	// worst has the worst result of each service with checks. It is nil before the first answer.
-	worst map[string]Health
+	last    answer
 }
 
-// anyService is the key in results.worst for checks whose service has a variable in its name.
-const anyService = ""
+// answer has the results of all checks of an allocation.
+type answer struct {
+	results []result
+	// changes is 0 before the first answer. It grows when a result comes, goes or changes its health.
+	changes int
+}
+
+// result is the last result of a check, without its output.
+type result struct {
+	id, task, service, check string
+	time                     int64
+	health                   Health
+}
 
 // replace changes the allocations that one reader needs.
-func (c *checks) replace(before, now map[allocation]bool) {
+func (c *checks) replace(before, now map[allocation]revision) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for a := range now {
@@ -56,17 +66,15 @@ func (c *checks) replace(before, now map[allocation]bool) {
 	}
 }
 
-// health returns what the checks say about a service in a reader's allocations.
-func (c *checks) health(allocations map[allocation]bool, service string) map[allocation]Health {
+// answers returns the last answers for a reader's allocations.
+func (c *checks) answers(allocations map[allocation]revision) map[allocation]answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	health := map[allocation]Health{}
+	answers := map[allocation]answer{}
 	for a := range allocations {
-		if worst := c.clients[a.client][a].worst; worst != nil {
-			health[a] = max(worst[service], worst[anyService])
-		}
+		answers[a] = c.clients[a.client][a].last
 	}
-	return health
+	return answers
 }
 
 // poll asks a client until no reader needs its allocations. Nothing cancels a request; see clientTimeout.
@@ -107,24 +115,28 @@ func (c *checks) ask(a allocation, r *results) error {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		r.worst = worstOf(statuses)
+		r.last = r.last.next(statuses)
 		return nil
 	})
 }
 
-func worstOf(statuses api.AllocCheckStatuses) map[string]Health {
-	worst := map[string]Health{}
-	for _, s := range statuses {
-		if strings.Contains(s.Service, "${") {
-			s.Service = anyService
-		}
+// next returns the answer that follows a.
+func (a answer) next(statuses api.AllocCheckStatuses) answer {
+	next := answer{changes: a.changes}
+	for _, id := range slices.Sorted(maps.Keys(statuses)) {
+		s := statuses[id]
+		r := result{id: id, task: s.Task, service: s.Service, check: s.Check, time: s.Timestamp, health: Unhealthy}
 		switch s.Status {
 		case "success":
+			r.health = Healthy
 		case "pending": // also after a restart of the client
-			worst[s.Service] = max(worst[s.Service], Unknown)
-		default:
-			worst[s.Service] = Unhealthy
+			r.health = Unknown
 		}
+		next.results = append(next.results, r)
 	}
-	return worst
+	same := func(a, b result) bool { return a.id == b.id && a.health == b.health }
+	if a.changes == 0 || !slices.EqualFunc(a.results, next.results, same) {
+		next.changes++
+	}
+	return next
 }

@@ -38,19 +38,20 @@ type Health int
 
 // The values of [Health], from good to bad.
 const (
-	// Healthy means that the allocation runs, and all checks of the service pass.
+	// Healthy means that the allocation runs, and all checks of its service block pass.
 	Healthy Health = iota
-	// Unknown means that the allocation runs, and a check is pending, or its client has not answered yet.
+	// Unknown means that the allocation runs, and a check is pending or has no result, or its client has not answered.
 	Unknown
 	Unhealthy
 )
 
 // Instance is a registration. The author of its job chooses Address, Port and Tags.
 type Instance struct {
-	Allocation, Address string
-	Port                int
-	Tags                []string
-	Health              Health
+	Job, Allocation, Address string
+	Port                     int
+	Tags                     []string
+	Health                   Health
+	Doubt                    Doubt
 }
 
 // Failure is why the last read of a service has failed.
