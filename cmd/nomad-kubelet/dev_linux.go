@@ -30,7 +30,7 @@ func (o devFlags) localOptions() devcluster.Options {
 		Clients: o.Clients, NodePerClient: o.NodePerClient, NoTaints: o.NoTaints, NoNomadKubelet: o.noNomadKubelet,
 		MockRuntime: o.Mock, Sandbox: o.Sandbox, VMImage: o.VMImage, PodNetwork: o.podNetwork,
 		Services: !o.NoServices, ServicesOptional: true, VMNetwork: translate.VMNetworkTap,
-		VMPods: o.vmPods, KernelRights: true,
+		VMPods: o.vmPods, KernelRights: true, Imports: o.podNetwork,
 	}
 	// On a slow machine, the client would count as lost, and nomad-kubelet would lose its Lease.
 	if o.Timeout > devspec.DefaultTimeout {

@@ -84,7 +84,10 @@ func TestDemo(t *testing.T) {
 		return strings.HasPrefix(out, "this is "+onNomad.Name)
 	})
 	var imports sync.WaitGroup // this test mostly waits
-	imports.Go(func() { t.Run("Nomad's services", func(t *testing.T) { newImports(t, c, kube, config.Nomad{}).run() }) })
+	imports.Go(func() {
+		t.Run("page about Nomad's services", func(t *testing.T) { followImportPage(t, c) })
+		t.Run("Nomad's services", func(t *testing.T) { newImports(t, c, kube, config.Nomad{}).run() })
+	})
 	t.Run("outside traffic", func(t *testing.T) { testOutsideTraffic(t, c, here, inCluster, onNomad) })
 	t.Run("NetworkPolicies", func(t *testing.T) { testPolicies(t, c, here) })
 	t.Run("namespaces", func(t *testing.T) { testNamespaces(t, c) })
@@ -148,7 +151,7 @@ func TestDemo(t *testing.T) {
 func startDemo(t *testing.T) (*devcluster.Cluster, *kubernetes.Clientset) {
 	t.Helper()
 	return startCluster(t, harness.Reserve(t), devcluster.Options{
-		PodNetwork: true, Sandbox: true, VMPods: true, Configure: exemptSecondNode,
+		PodNetwork: true, Sandbox: true, VMPods: true, Imports: true, Configure: exemptSecondNode,
 	})
 }
 

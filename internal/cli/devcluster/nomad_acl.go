@@ -50,6 +50,12 @@ func (c *Cluster) bootstrapACL(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.opts.Imports {
+		err := createToken(client, NetController, deploynomad.NetbridgeController, c.netControllerTokenFile())
+		if err != nil {
+			return err
+		}
+	}
 	return c.ready(ctx, Nomad, nil, c.clientsReady)
 }
 

@@ -93,6 +93,8 @@ type Options struct {
 	// Burst configures bursting as in docs/scale/bursting.md, with short delays. It also limits the regular node to 2
 	// allocatable CPUs, whatever the size of the machine. Burst requires PodNetwork.
 	Burst bool `json:"burst,omitempty"`
+	// Imports lets the namespaces default and shop import from the Nomad namespace default. Only PodNetwork uses it.
+	Imports bool `json:"imports,omitempty"`
 
 	// ServerHCL, if set, is used instead of the content of deploy/nomad/server.hcl.
 	ServerHCL string `json:"serverHCL,omitempty"`
