@@ -202,7 +202,7 @@ printf '#!/bin/sh\necho\necho $REMOTE_ADDR\n' > who && chmod +x who && exec http
 // cacheDir returns a directory that is not deleted after the test.
 func cacheDir(t *testing.T) string {
 	t.Helper()
-	dir, err := filepath.Abs("../../.dev/netbridge-cache")
+	dir, err := filepath.Abs("../../.dev/test-cache-netbridge")
 	if err != nil {
 		t.Fatal(err)
 	}
