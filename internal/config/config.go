@@ -129,6 +129,10 @@ type VirtualNode struct {
 	// NetworkPolicies makes Nomad place pods only on clients that enforce Kubernetes NetworkPolicies. It requires the
 	// network cni/netbridge. The Helm chart sets it.
 	NetworkPolicies bool `json:"networkPolicies,omitempty"`
+	// BurstCIDR is the range from which the node's pods call. With Cilium, a policy of a regular pod must admit it
+	// (docs/network/policies.md). The Helm chart sets it to podNetwork.fabric.burstCIDR. Default: 10.77.0.0/16 with the
+	// network cni/netbridge.
+	BurstCIDR string `json:"burstCIDR,omitempty"`
 	// PoliciesExemptClient lets new sandboxes and VMs reach their own Nomad client and its name server, whatever their
 	// NetworkPolicies say. Other pods always can.
 	PoliciesExemptClient bool `json:"policiesExemptClient,omitempty"`

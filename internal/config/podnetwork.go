@@ -1,6 +1,11 @@
 package config
 
-import "fmt"
+import (
+	"fmt"
+	"net/netip"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
 
 // PodNetwork is the section podNetwork in the Helm chart's values. The chart and nomad-setup read it.
 type PodNetwork struct {
@@ -54,4 +59,13 @@ func (p PodNetwork) Validate() error {
 		}
 	}
 	return nil
+}
+
+// PodRange returns burstCIDR or its default, which is that of package fabric. It is the zero value if there is none.
+func (n VirtualNode) PodRange() netip.Prefix {
+	if n.BurstCIDR == "" && n.Network == translate.NetworkNetbridge {
+		return netip.MustParsePrefix("10.77.0.0/16")
+	}
+	p, _ := netip.ParsePrefix(n.BurstCIDR) // Validate reports the error
+	return p.Masked()
 }

@@ -142,6 +142,9 @@ func (n *VirtualNode) validateSettings(at string, bad func(string, ...any)) {
 	if n.NetworkPolicies && n.Network != translate.NetworkNetbridge {
 		bad("%s.networkPolicies: remove it, or set network to cni/netbridge", at)
 	}
+	if n.BurstCIDR != "" && !n.PodRange().Addr().Is4() {
+		bad("%s.burstCIDR: %q must be an IPv4 range, such as 10.77.0.0/16", at, n.BurstCIDR)
+	}
 	for _, ip := range n.ClusterDNS {
 		if _, err := netip.ParseAddr(ip); err != nil {
 			bad("%s.clusterDNS: %q must be an IP address", at, ip)

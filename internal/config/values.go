@@ -25,7 +25,8 @@ type nodeValues struct {
 		ConsulAddress         string `json:"consulAddress"`
 		IgnoreNetworkPolicies bool   `json:"ignoreNetworkPolicies"`
 		Fabric                struct {
-			DNS struct {
+			BurstCIDR string `json:"burstCIDR"`
+			DNS       struct {
 				Servers []string `json:"servers"`
 				Domain  string   `json:"domain"`
 			} `json:"dns"`
@@ -98,6 +99,7 @@ func (v *nodeValues) addPodNetwork(c *Config) {
 			continue
 		}
 		n.ClusterDomain, n.NetworkPolicies = cmp.Or(n.ClusterDomain, dns.Domain), !v.PodNetwork.IgnoreNetworkPolicies
+		n.BurstCIDR = cmp.Or(n.BurstCIDR, v.PodNetwork.Fabric.BurstCIDR)
 		if len(n.ClusterDNS) == 0 {
 			n.ClusterDNS = servers[:min(2, len(servers))]
 		}

@@ -25,6 +25,7 @@ func TestValuesAreReadAsByTheChart(t *testing.T) {
 		"\ufeffconfig: {" + nodes + "}\nconfig: {" + nomad + "}",
 		"config: {" + nomad + ", virtualNodes: [&a {name: a, nodePool: gpu}, {nodePool: lost, <<: *a, name: b}]}",
 		"config: {" + nomad + ", " + nodes + "}\npodNetwork: {enabled: true}",
+		"config: {" + nomad + ", " + nodes + "}\npodNetwork: {enabled: true, fabric: {burstCIDR: 10.9.0.0/16}}",
 		"config: {" + nomad + "}\npodNetwork: {" + consul + ", ignoreNetworkPolicies: true}\nclusterDNS: [10.0.0.2]",
 		"config: {" + nomad + ", " + nodes + "}\nclusterDNS: [10.0.0.2]\n" +
 			"podNetwork: {" + consul + ", fabric: {dns: {servers: [10.0.0.3, 10.0.0.4], domain: all.example}}}",

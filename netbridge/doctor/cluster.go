@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,15 +12,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vishvananda/netlink"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ippools"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
-
-// calicoPools is the ipset with all IPPools of Calico, including disabled ones
-// (felix/rules/rule_defs.go, IPSetIDNATOutgoingAllPools).
-const calicoPools = "cali40all-ipam-pools"
 
 // cluster describes the CNI setup (flannel, for example) of a Kubernetes node.
 type cluster struct {
@@ -29,15 +26,15 @@ type cluster struct {
 	err   error
 	// flannel has the variables in flannel's subnet.env.
 	flannel map[string]string
-	// pools are the ranges of Calico's IPPools, read from an ipset (see calicoPools). It is nil if this machine does
-	// not have that ipset.
-	pools []netip.Prefix
+	// pools are Calico's IPPools. poolsErr says why they are not known.
+	pools    ippools.Pools
+	poolsErr error
 }
 
-func inspectCluster(dir, flannelEnv string) cluster {
+func (d *Doctor) inspectCluster(ctx context.Context) cluster {
 	var c cluster
-	c.file, c.types, c.err = plugins(dir)
-	if data, err := os.ReadFile(flannelEnv); err == nil {
+	c.file, c.types, c.err = plugins(d.CNIDir)
+	if data, err := os.ReadFile(d.FlannelEnv); err == nil {
 		c.flannel = map[string]string{}
 		for line := range strings.Lines(string(data)) {
 			if k, v, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
@@ -45,13 +42,13 @@ func inspectCluster(dir, flannelEnv string) cluster {
 			}
 		}
 	}
-	if set, err := netlink.IpsetList(calicoPools); err == nil {
-		for _, e := range set.Entries {
-			if a, ok := netip.AddrFromSlice(e.IP); ok {
-				c.pools = append(c.pools, netip.PrefixFrom(a.Unmap(), int(e.CIDR)))
-			}
-		}
+	if d.Kube == nil {
+		c.poolsErr = errors.New("the configuration has no node.name, so the doctor does not ask Kubernetes")
+		return c
 	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	c.pools, c.poolsErr = ippools.Read(ctx, d.Kube)
 	return c
 }
 
@@ -204,7 +201,7 @@ func containedIn(p netip.Prefix, ranges []netip.Prefix) bool {
 // calicoPool is a command that creates a disabled IPPool for a range of the pod network. With this pool, Calico does
 // not masquerade packets to the range (projectcalico/calico, issue 7446), and its BGP daemon does not announce routes
 // to the range. The command is one line, so that users can copy it from the indented report.
-const calicoPool = `echo '{"apiVersion":"crd.projectcalico.org/v1","kind":"IPPool",` +
+const calicoPool = `echo '{"apiVersion":"%s","kind":"IPPool",` +
 	`"metadata":{"name":"netbridge-%s"},` +
 	`"spec":{"cidr":"%s","disabled":true,"disableBGPExport":true,"natOutgoing":false,` +
 	`"ipipMode":"Never","vxlanMode":"Never","nodeSelector":"all()"}}' | kubectl apply -f -`
@@ -223,25 +220,38 @@ func checkCalico(c cluster, s *fabric.Settings, ebpf bool) []report.Check {
 	if s == nil {
 		return r.Checks
 	}
-	var missing []string
-	for _, p := range []netip.Prefix{s.BurstCIDR, s.HostCIDR} {
-		if !containedIn(p, c.pools) {
+	return append(r.Checks, checkPools(c, s))
+}
+
+func checkPools(c cluster, s *fabric.Settings) report.Check {
+	var missing, commands []string
+	for i, p := range []netip.Prefix{s.BurstCIDR, s.HostCIDR} {
+		if !containedIn(p, c.pools.CIDRs) {
 			missing = append(missing, p.String())
+			commands = append(commands,
+				fmt.Sprintf(calicoPool, cmp.Or(c.pools.API, "APIVERSION"), []string{"burst", "hosts"}[i], p))
 		}
 	}
 	check := report.Check{
 		Where: atCluster, What: "Calico's IPPools", Result: report.OK, Found: "contain burstCIDR and hostCIDR",
 	}
-	if len(missing) > 0 {
-		check.Result, check.Found = report.Warn, "none contains "+strings.Join(missing, " or ")
-		check.Breaks = "packets of pods to Nomad may have the address of their node (with eBPF, they always do)"
-		check.Remedy = fmt.Sprintf(calicoPool+"\n"+calicoPool, "burst", s.BurstCIDR, "hosts", s.HostCIDR)
+	if len(missing) == 0 {
+		return check
 	}
-	if c.pools == nil {
-		check.Result, check.Found = report.Unknown, "not visible on this machine"
-		check.Remedy = "kubectl get ippools.crd.projectcalico.org; if burstCIDR or hostCIDR is missing:\n" + check.Remedy
+	check.Result, check.Found = report.Warn, "none contains "+strings.Join(missing, " or ")
+	check.Breaks = "packets of pods to Nomad may have the address of their node (with eBPF, they always do)"
+	check.Remedy = strings.Join(commands, "\n")
+	switch {
+	case c.poolsErr != nil:
+		check.Result, check.Found = report.Unknown, c.poolsErr.Error()
+		check.Remedy = "kubectl get ippools -o yaml; if burstCIDR or hostCIDR is missing, with the apiVersion of these:\n" +
+			check.Remedy
+	case c.pools.API == "":
+		check.Result, check.Found = report.Unknown, "not in Kubernetes"
+		check.Remedy = "if Calico has its own etcd, create a disabled pool for " + strings.Join(missing, " and ") +
+			" with calicoctl"
 	}
-	return append(r.Checks, check)
+	return check
 }
 
 // checkCilium always warns, because Cilium's settings are not visible on the machine.

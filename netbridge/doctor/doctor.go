@@ -126,7 +126,7 @@ func (d *Doctor) Run(ctx context.Context) *report.Report {
 		if len(ranges) == 0 {
 			ranges = object.ranges
 		}
-		r.Add(checkCluster(inspectCluster(d.CNIDir, d.FlannelEnv), n.settings, ranges, h)...)
+		r.Add(checkCluster(d.inspectCluster(ctx), n.settings, ranges, h)...)
 		if n.settings != nil {
 			ranges = slices.Concat(ranges, n.settings.PodSubnets)
 		}

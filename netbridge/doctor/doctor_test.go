@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ippools"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/peers"
@@ -257,6 +258,7 @@ func TestRecords(t *testing.T) {
 func TestClusterNetwork(t *testing.T) {
 	s := settings()
 	own := prefixes("10.244.1.0/24")
+	pools := func(cidrs ...string) ippools.Pools { return ippools.Pools{API: "api", CIDRs: prefixes(cidrs...)} }
 	flannel := func(network, subnet string) cluster {
 		return cluster{
 			types:   []string{"flannel", "portmap"},
@@ -274,13 +276,14 @@ func TestClusterNetwork(t *testing.T) {
 		"flannel, elsewhere": {flannel("10.245.0.0/16", "10.244.1.1/24"), host{},
 			"fail flannel's network 10.245.0.0/16", "clusterCIDRs: [10.245.0.0/16]"},
 		"flannel's subnet": {flannel("10.244.0.0/16", "10.244.9.1/24"), host{}, "fail flannel's subnet", "10.244.9.0/24"},
-		"Calico, not seen": {cluster{types: []string{"calico"}}, host{}, "unknown Calico's IPPools",
-			`"cidr":"10.77.0.0/16","disabled":true`},
-		"Calico, no pool": {cluster{pools: prefixes("10.244.0.0/16", "10.77.0.0/16")}, machineWith(link{name: "cali1"}),
+		"Calico, not seen": {cluster{types: []string{"calico"}, poolsErr: os.ErrPermission}, host{},
+			"unknown Calico's IPPools", `"cidr":"10.77.0.0/16","disabled":true`},
+		"Calico in etcd": {cluster{types: []string{"calico"}}, host{}, "unknown Calico's IPPools", "calicoctl"},
+		"Calico, no pool": {cluster{pools: pools("10.244.0.0/16", "10.77.0.0/16")}, machineWith(link{name: "cali1"}),
 			"warn Calico's IPPools", `"cidr":"10.78.0.0/20"`},
-		"Calico, pools": {cluster{types: []string{"calico"}, pools: prefixes("10.78.0.0/20", "10.77.0.0/16")}, host{},
+		"Calico, pools": {cluster{types: []string{"calico"}, pools: pools("10.78.0.0/20", "10.77.0.0/16")}, host{},
 			"", ""},
-		"Calico, eBPF": {cluster{pools: prefixes("10.78.0.0/20", "10.77.0.0/16")},
+		"Calico, eBPF": {cluster{pools: pools("10.78.0.0/20", "10.77.0.0/16")},
 			machineWith(link{name: "cali1"}, link{name: "bpfin.cali"}), "warn Calico's data plane", "linuxDataplane"},
 		"Cilium": {cluster{}, machineWith(link{name: "cilium_host"}), "warn plugin",
 			"bpf.hostLegacyRouting=true"},

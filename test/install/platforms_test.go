@@ -58,6 +58,11 @@ func (s *site) testPlatform(t *testing.T) {
 		s.run(t, installCommand)
 	}
 	s.expect(t, ownConfig, bothNameServers)
+	// The pods are in 10.244.1.0/24. Cilium's default pool also contains the Services and the pod network's own ranges.
+	subnets := map[emulation.CNI]string{emulation.Calico: "10.244.0.0/15", emulation.Cilium: "10.128.0.0/9"}
+	if want := subnets[s.platform.CNI]; want != "" {
+		s.expect(t, "kubectl -n netbridge-records get configmap config -o yaml", `podSubnets\W+`+want)
+	}
 	// Calico's DaemonSet has no label to avoid virtual nodes.
 	out := s.sh(t, "kubectl nomad status")
 	if strings.Contains(out, "patch daemonset") != (s.platform.CNI == emulation.Calico) {

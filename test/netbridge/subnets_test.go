@@ -80,6 +80,7 @@ func TestPodSubnets(t *testing.T) {
 		{"forged packets", forgedInSubnet},
 		{"a machine claims addresses", claimedInSubnet},
 		{"an address moves", movedInSubnet},
+		{"the doctor reads Calico's pools", poolsOfCalico},
 		{"Consul loses the addresses", lostAddresses},
 		{"network removed from a machine", removedFromSubnet},
 	})

@@ -27,6 +27,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch]
+  # netbridge doctor checks Calico's IPPools.
+  - apiGroups: [crd.projectcalico.org, projectcalico.org]
+    resources: [ippools]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -21,6 +21,9 @@
       {{- if dig "fabric" "dns" "domain" "" $.Values.podNetwork }}
         {{- $_ := merge . (dict "clusterDomain" $.Values.podNetwork.fabric.dns.domain) }}
       {{- end }}
+      {{- if dig "fabric" "burstCIDR" "" $.Values.podNetwork }}
+        {{- $_ := merge . (dict "burstCIDR" $.Values.podNetwork.fabric.burstCIDR) }}
+      {{- end }}
       {{- $_ := set . "networkPolicies" (not $.Values.podNetwork.ignoreNetworkPolicies) }}
     {{- end }}
   {{- end }}

@@ -60,7 +60,7 @@ func (n *network) planFabric(ctx context.Context, p *Plan) error {
 	// Ignore these values in Consul: the chart and the jobs depend only on the values file, and all must agree.
 	s.NodeTokens, s.Relay, s.MTU = false, fabric.Relay{}, 0
 	n.detect(ctx, &s)
-	detectRanges(&s, nodes, pods, n.calicoPools(ctx))
+	detectRanges(&s, nodes, pods, n.cniPools(ctx, s, nodes, pods))
 	if err = config.Decode(overrides, &s); err == nil {
 		err = completeSettings(&s, nodes)
 	}

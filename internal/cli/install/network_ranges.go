@@ -2,7 +2,6 @@ package install
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -44,21 +43,6 @@ func (n *network) regularPods(ctx context.Context, nodes []corev1.Node) (pods []
 		}
 	}
 	return pods, nil
-}
-
-// calicoPools returns the ranges of Calico's IPPools. It returns none if it cannot read them.
-func (n *network) calicoPools(ctx context.Context) (pools []netip.Prefix) {
-	var list struct {
-		Items []struct{ Spec struct{ CIDR netip.Prefix } }
-	}
-	data, err := n.kube.Discovery().RESTClient().Get().AbsPath("/apis/crd.projectcalico.org/v1/ippools").DoRaw(ctx)
-	if err != nil || json.Unmarshal(data, &list) != nil {
-		return nil
-	}
-	for _, pool := range list.Items {
-		pools = append(pools, pool.Spec.CIDR)
-	}
-	return pools
 }
 
 // detectRanges adds the ranges of the cluster's pods to the settings. They are clusterCIDRs if the CNI uses

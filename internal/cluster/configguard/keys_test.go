@@ -26,7 +26,7 @@ func TestEachKeyIsJudged(t *testing.T) {
 		"it has no effect on an existing Node":      "providerID companionImage",
 		"it applies only to new jobs": "networkPolicies policiesExemptClient sandboxAcceptsVMs limits prePull nomadPriority " +
 			"podsPerClient processLimit memoryOversubscription defaultMemoryMB clusterDNS clusterDomain hostAccess defaultVMNetwork " +
-			"defaultKernelRights sandboxClass",
+			"defaultKernelRights sandboxClass burstCIDR",
 	} {
 		judged = append(judged, strings.Fields(keys)...)
 	}

@@ -46,7 +46,20 @@ func (p *Platform) startCNI() {
 	if p.CNI == "" {
 		return
 	}
-	p.kubectl(fmt.Sprintf(cniDaemonSet, p.CNI, affinity), "create", "-f", "-")
+	daemonSet := fmt.Sprintf(cniDaemonSet, p.CNI, affinity)
+	switch p.CNI {
+	case Calico:
+		daemonSet = CalicoNode
+		for _, api := range CalicoAPIs {
+			p.kubectl(api.CRD(), "create", "-f", "-")
+			p.kubectl("", "wait", "--for=condition=Established", "crd/"+api.Pools())
+			p.kubectl(api.Pool(p.Pool), "create", "-f", "-")
+		}
+	case Cilium:
+		p.kubectl("", "-n", "kube-system", "create", "configmap", "cilium-config", "--from-literal=ipam=cluster-pool",
+			"--from-literal=cluster-pool-ipv4-cidr="+p.Pool)
+	}
+	p.kubectl(daemonSet, "create", "-f", "-")
 	p.kubectl("", "-n", "kube-system", "rollout", "status", "--timeout=2m", "daemonset/"+string(p.CNI))
 	if p.CNI == Cilium {
 		p.repeat(p.taintLikeCilium)

@@ -31,6 +31,8 @@ type Profile struct {
 	// NoImpersonation denies impersonation with an authorization webhook.
 	NoImpersonation bool
 	CNI             CNI
+	// Pool is the range of the pods in the settings of Calico or Cilium.
+	Pool string
 	// NAT puts the Nomad client behind a NAT with an MTU of 1400.
 	NAT bool
 }
@@ -56,7 +58,7 @@ var Profiles = []Profile{
 	{Name: "eks", VersionSuffix: "-eks-1", Cloud: AWS, VerifyKubelets: true, Signer: eksSigner, CNI: VPC},
 	{
 		Name: "eks-calico", VersionSuffix: "-eks-1", Cloud: AWS, VerifyKubelets: true, Signer: eksSigner, CNI: Calico,
-		NoRouteToPods: true,
+		Pool: "10.244.0.0/15", NoRouteToPods: true,
 	},
 	{Name: "gke", VersionSuffix: "-gke.1", Cloud: GCP, Egress: Konnectivity, NoRouteToPods: true, PriorityQuota: true},
 	{
@@ -64,7 +66,7 @@ var Profiles = []Profile{
 		NoRouteToPods: true,
 	},
 	{Name: "k3s", VersionSuffix: "+k3s1", Egress: K3sTunnel, VerifyKubelets: true, NAT: true},
-	{Name: "talos-cilium", Baseline: true, CNI: Cilium},
+	{Name: "talos-cilium", Baseline: true, CNI: Cilium, Pool: "10.0.0.0/8"},
 	OpenShift,
 }
 
@@ -77,5 +79,5 @@ var Autopilot = Profile{Name: "gke-autopilot", VersionSuffix: "-gke.1", Priority
 // Hardest combines the settings that one cluster can have at the same time.
 var Hardest = Profile{
 	Name: "hardest", VersionSuffix: "+k3s1", Cloud: GCP, Egress: K3sTunnel, VerifyKubelets: true, PriorityQuota: true,
-	Baseline: true, CNI: Cilium, NAT: true,
+	Baseline: true, CNI: Cilium, Pool: "10.244.0.0/16", NAT: true,
 }
