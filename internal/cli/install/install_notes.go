@@ -224,8 +224,8 @@ func (in *installation) daemonSetNote(ctx context.Context) (note, error) {
 	}
 	if len(n.lines) > 0 {
 		n.lines = append([]string{
-			"Each gets a pod on each virtual node. If that pod needs its host, it stays Pending, and rollouts of the",
-			"DaemonSet do not finish. These commands prevent that, and restart the DaemonSet's other pods.",
+			"Each gets a pod on each virtual node. If that pod needs its host, it stays Pending, and can keep each",
+			"update from the regular nodes. These commands prevent that, and restart the DaemonSet's other pods.",
 		}, n.lines...)
 	}
 	return n, nil

@@ -9,6 +9,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
@@ -32,13 +33,12 @@ func Check(where string, sets []appsv1.DaemonSet, nodes []corev1.Node) (checks [
 		}
 		remedy := "add the requirement type NotIn [virtual-kubelet] to each term of its node affinity"
 		if spec.Affinity.Size() <= largestAffinity {
-			remedy = labelRemedy(&spec, nodes) +
-				fmt.Sprintf("kubectl -n %s patch daemonset %s -p '%s'", set.Namespace, set.Name, avoidPatch(&spec))
+			remedy = labelRemedy(&spec, nodes) + command(&set)
 		}
 		checks = append(checks, report.Check{
 			Where: where, What: "DaemonSet " + set.Namespace + "/" + set.Name, Result: report.Warn,
 			Found:  "tolerates all taints, so it gets a pod on each virtual node",
-			Breaks: "if Nomad cannot run the pod, it stays Pending, and rollouts of the DaemonSet do not finish",
+			Breaks: "if Nomad cannot run the pod, it stays Pending, and can keep each update from the regular nodes",
 			Remedy: remedy,
 		})
 	}
@@ -76,15 +76,31 @@ func toleratesAll(t corev1.Toleration) bool {
 	return t.Key == "" && (t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule)
 }
 
-// avoidPatch returns a patch that keeps a workload off virtual nodes. Kubernetes combines the terms of a node affinity
+// installationFields are the fields of the Installation of Calico's operator that configure its DaemonSets.
+var installationFields = map[string]string{
+	"calico-node": "calicoNodeDaemonSet", "csi-node-driver": "csiNodeDriverDaemonSet",
+}
+
+// command returns a command that keeps a DaemonSet off virtual nodes. Kubernetes combines the terms of a node affinity
 // with OR, so the patch adds the requirement to every term.
-func avoidPatch(spec *corev1.PodSpec) string {
-	required := nodelabels.Require(spec.Affinity, corev1.NodeSelectorRequirement{
+func command(set *appsv1.DaemonSet) string {
+	affinity := nodelabels.Require(set.Spec.Template.Spec.Affinity, corev1.NodeSelectorRequirement{
 		Key: "type", Operator: corev1.NodeSelectorOpNotIn, Values: []string{"virtual-kubelet"},
-	}).NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
-	data, _ := json.Marshal(corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}) // cannot fail
+	})
+	// Calico's operator would undo a patch of the DaemonSet. Its field replaces the whole affinity.
+	if o, field := metav1.GetControllerOf(set), installationFields[set.Name]; o != nil && field != "" &&
+		o.Kind == "Installation" && strings.HasPrefix(o.APIVersion, "operator.tigera.io/") && o.Name == "default" {
+		return fmt.Sprintf(`kubectl patch installation.operator.tigera.io default --type merge -p '{"spec":{%q:%s}}'`,
+			field, templatePatch(affinity))
+	}
+	required := affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+	return fmt.Sprintf("kubectl -n %s patch daemonset %s -p '%s'", set.Namespace, set.Name, templatePatch(
+		&corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}}))
+}
+
+func templatePatch(a *corev1.Affinity) string {
+	data, _ := json.Marshal(a) // cannot fail
 	// Escape single quotes, because the patch is printed as a single-quoted shell argument. The DaemonSet's node
 	// affinity can contain quotes.
-	escaped := strings.ReplaceAll(string(data), "'", `\u0027`)
-	return `{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":` + escaped + `}}}}}`
+	return `{"spec":{"template":{"spec":{"affinity":` + strings.ReplaceAll(string(data), "'", `\u0027`) + `}}}}`
 }
