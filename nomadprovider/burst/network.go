@@ -1,6 +1,7 @@
 package burst
 
 import (
+	"cmp"
 	"context"
 
 	corev1 "k8s.io/api/core/v1"
@@ -42,7 +43,8 @@ func (c *controller) checkServices(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// checkCNIPolicies refuses a pod if a policy of Cilium or Calico may select it.
+// checkCNIPolicies refuses a pod if a policy of Cilium or Calico may select it, or if Cilium would not
+// recognize it in the policy of a regular pod.
 func (c *controller) checkCNIPolicies(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
 	if n.Burst.IgnoreNetworkPolicies {
 		return nil
@@ -51,6 +53,13 @@ func (c *controller) checkCNIPolicies(ctx context.Context, pod *corev1.Pod, n *N
 	policy := ""
 	if err == nil {
 		policy, err = c.cniPolicies.Find(ctx, pod, ns)
+	}
+	if policy == "" && (err == nil || apierrors.IsForbidden(err)) {
+		m, unread := c.cniPolicies.FindPeer(ctx, pod, n.PodRange())
+		if m != nil {
+			return refuseForNow("cilium_peer", "%s %s: %s, or set burst.ignoreNetworkPolicies", m.Policy, m.Problem, m.Fix)
+		}
+		err = cmp.Or(unread, err)
 	}
 	switch {
 	case apierrors.IsForbidden(err):

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/tools/pager"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 )
 
@@ -52,7 +54,12 @@ func (d *Doctor) findPodProblems(ctx context.Context) (podProblems, error) {
 		}
 	}
 	options := metav1.ListOptions{FieldSelector: "status.phase!=Succeeded"}
-	if !slices.ContainsFunc(nodes, func(n podfit.Node) bool { return capped[n.Name] || n.LacksServices() }) {
+	policies := cnipolicy.New(d.Kube.Discovery().RESTClient())
+	cilium, err := policies.HasCilium(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !cilium && !slices.ContainsFunc(nodes, func(n podfit.Node) bool { return capped[n.Name] || n.LacksServices() }) {
 		options.FieldSelector += ",status.phase!=Running"
 	}
 	found := podProblems{}
@@ -69,6 +76,9 @@ func (d *Doctor) findPodProblems(ctx context.Context) (podProblems, error) {
 		case i >= 0:
 			found.addPending(pod)
 			found.addBound(pod, nodes[i], capped[nodes[i].Name], services[pod.Namespace])
+			if cilium {
+				return found.addPeer(ctx, pod, nodes[i], policies)
+			}
 		case !failed && wantsNomad(pod, nodes, d.Config.Site):
 			found.addUnbound(pod, nodes)
 		}
@@ -86,4 +96,15 @@ func (p podProblems) addBound(pod *corev1.Pod, n podfit.Node, capped bool, servi
 	if n.LacksServices() && !pod.Spec.HostNetwork && slices.ContainsFunc(services, selects) {
 		p.add(pod, "pods behind a Service", "calls fail, because virtual node "+n.Name+" has no pod network", n.FixNetwork())
 	}
+}
+
+func (p podProblems) addPeer(ctx context.Context, pod *corev1.Pod, n podfit.Node, policies *cnipolicy.Finder) error {
+	m, err := policies.FindPeer(ctx, pod, n.PodRange())
+	if m != nil {
+		p.add(pod, "pods unknown to Cilium", m.Policy.String()+" "+m.Problem, m.Fix)
+	}
+	if apierrors.IsForbidden(err) {
+		return nil // another check reports the missing permission
+	}
+	return err
 }

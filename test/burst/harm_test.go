@@ -107,8 +107,11 @@ func TestRefusalsOfCiliumAndCalico(t *testing.T) {
 		s.apply(p.api, p.kind, p.app, p.spec)
 		s.pod(p.app, 100)
 	}
+	other.apply(policyAPI, "NetworkPolicy", "db", fmt.Sprintf(admitsApp, fromApp("peer")))
+	s.pod("peer", 100)
 	s.pod("free", 100)
 	other.pod("cnp", 100)
+	s.wantRefused("peer", "NetworkPolicy "+other.ns+"/db selects the pod in an ingress rule")
 	for _, p := range policies {
 		s.wantRefused(p.app, p.kind+" "+p.app+" (")
 	}

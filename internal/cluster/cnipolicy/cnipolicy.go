@@ -1,4 +1,5 @@
 // Package cnipolicy finds the network policies of Cilium and Calico that select a pod. No Nomad client enforces them.
+// It also finds the policies of regular pods that Cilium would apply differently to a pod on Nomad.
 //
 // The package lists the policies when it needs them, and has no watch. So their CRDs can come and go, and a missing
 // permission blocks nothing. A selector that the package cannot evaluate counts as a match.
@@ -31,8 +32,10 @@ type cni struct {
 	selects   func(*policy, *corev1.Pod, *corev1.Namespace) bool
 }
 
+const ciliumAPI = "cilium.io/v2"
+
 var cnis = []cni{
-	{[]string{"cilium.io/v2"}, []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"}, ciliumSelects},
+	{[]string{ciliumAPI}, []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"}, ciliumSelects},
 	// If both APIs are served, the second one is only a view of the first.
 	{[]string{"crd.projectcalico.org/v1", "projectcalico.org/v3"}, []string{"networkpolicies", "globalnetworkpolicies"},
 		calicoSelects},
@@ -48,10 +51,10 @@ type policy struct {
 	Specs []ciliumRule
 }
 
-// answer has the fields of a discovery document, and those of a list of policies.
-type answer struct {
+// answer has the fields of a discovery document, and those of a list.
+type answer[T any] struct {
 	Resources []metav1.APIResource
-	Items     []policy
+	Items     []T
 	err       error
 }
 
@@ -79,7 +82,7 @@ func (f *Finder) Find(ctx context.Context, pod *corev1.Pod, ns *corev1.Namespace
 			if r.Namespaced {
 				at = path.Join("/apis", api, "namespaces", pod.Namespace, r.Name)
 			}
-			list := f.get(ctx, at)
+			list := get[policy](ctx, f, at, nil)
 			if apierrors.IsForbidden(list.err) {
 				forbidden = list.err
 			} else if list.err != nil {
@@ -99,7 +102,7 @@ func (f *Finder) Find(ctx context.Context, pod *corev1.Pod, ns *corev1.Namespace
 // replace it, because a list without the permission fails in the same way with and without the CRD.
 func (f *Finder) served(ctx context.Context, c cni) (api string, resources []metav1.APIResource, err error) {
 	for _, api := range c.apis {
-		all := f.get(ctx, "/apis/"+api)
+		all := get[policy](ctx, f, "/apis/"+api, nil)
 		resources = slices.DeleteFunc(slices.Clone(all.Resources),
 			func(r metav1.APIResource) bool { return !slices.Contains(c.resources, r.Name) })
 		if len(resources) > 0 || all.err != nil {
@@ -110,14 +113,19 @@ func (f *Finder) served(ctx context.Context, c cni) (api string, resources []met
 }
 
 // get reads a path of the API server. A path that does not exist gives an empty answer.
-func (f *Finder) get(ctx context.Context, at string) *answer {
+func get[T any](ctx context.Context, f *Finder, at string, query map[string]string) *answer[T] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if a, ok := f.answers.Get(at); ok {
-		return a.(*answer)
+	a := &answer[T]{}
+	key := fmt.Sprintf("%T %s %v", a, at, query)
+	if a, ok := f.answers.Get(key); ok {
+		return a.(*answer[T])
 	}
-	a := &answer{}
-	result := f.kube.Get().AbsPath(at).SetHeader("Accept", "application/json").Do(ctx)
+	request := f.kube.Get().AbsPath(at).SetHeader("Accept", "application/json")
+	for name, value := range query {
+		request.Param(name, value)
+	}
+	result := request.Do(ctx)
 	err := result.Error()
 	if err == nil {
 		data, _ := result.Raw() // it has the same error
@@ -127,7 +135,7 @@ func (f *Finder) get(ctx context.Context, at string) *answer {
 		a.err = fmt.Errorf("get %s: %w", at, err)
 	}
 	if ctx.Err() == nil { // one caller that gives up must not fail the others
-		f.answers.Set(at, a, ttl)
+		f.answers.Set(key, a, ttl)
 	}
 	return a
 }

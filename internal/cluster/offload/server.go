@@ -56,6 +56,7 @@ type Server struct {
 	config      *config.Config
 	log         hclog.Logger
 	cniPolicies *cnipolicy.Finder
+	cniPeers    *cnipolicy.Finder   // its lists of all namespaces must not hold up cniPolicies
 	answers     *utilcache.Expiring // see [recent]
 	certificate tls.Certificate
 	// publishing slows down a fight with another writer of the caBundle.
@@ -87,6 +88,7 @@ func New(
 		bytes: semaphore.NewWeighted(4 * maxBytes), pending: share.NewSemaphore(3*maxPending, maxPending),
 		values: share.NewSemaphore(maxValues*3/2, maxValues), translating: share.NewSemaphore(1, 1),
 		publishing: rate.NewLimiter(1, 5), answers: utilcache.NewExpiring(),
+		cniPeers: cnipolicy.New(kube.CoreV1().RESTClient()),
 	}, nil
 }
 

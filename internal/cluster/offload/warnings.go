@@ -17,6 +17,8 @@ const (
 	mostServices = 16
 	// A pod waits at most nomadPatience for Nomad's setting. The answer counts for settingMaxAge.
 	nomadPatience, settingMaxAge = time.Second, 15 * time.Second
+	// policiesPatience is how long a pod waits for the policies of all namespaces.
+	policiesPatience = 3 * time.Second
 )
 
 // warnings returns what does not work for a pod on the nodes that accept it.
@@ -34,6 +36,9 @@ func (s *Server) warnings(
 		if len(around.services) > 0 && n.LacksServices() {
 			found = append(found, n.Unreachable(around.services[0].Name))
 		}
+		if around.namespace.Labels[LabelPolicies] != "ignore" {
+			found = append(found, s.unrecognized(ctx, pod, n)...)
+		}
 	}
 	for _, service := range around.services {
 		if why, fix := traps.MissesNomad(service); why != "" {
@@ -49,6 +54,21 @@ func (s *Server) warnings(
 		}
 	}
 	return all
+}
+
+// unrecognized returns a finding if Cilium would not recognize the pod in the policy of a regular pod.
+func (s *Server) unrecognized(ctx context.Context, pod *corev1.Pod, n podfit.Node) []podfit.Finding {
+	ctx, cancel := context.WithTimeout(ctx, policiesPatience)
+	defer cancel()
+	m, _ := s.cniPeers.FindPeer(ctx, pod, n.PodRange()) // the pod also gets an event
+	if m == nil {
+		return nil
+	}
+	name := m.Policy.String()
+	if ns := m.Policy.Namespace; ns != "" && ns != pod.Namespace { // any pod can call the webhook
+		name = "a " + m.Policy.Kind + " of another namespace"
+	}
+	return []podfit.Finding{{Field: "metadata.labels", Problem: name + " " + m.Problem, Fix: m.Fix}}
 }
 
 // capsMemory is [podfit.Node.CapsMemory] with a cache. Only the leader follows Nomad.

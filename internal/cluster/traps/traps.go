@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -25,6 +26,7 @@ const (
 	NodeAddress   Reason = "VirtualNodeAddress"
 	IdentityAgent Reason = "NoIdentityAgent"
 	MissingPrefix Reason = "MissingPrefix"
+	UnknownPeer   Reason = "UnknownToCilium"
 )
 
 // Trap is one finding.
@@ -47,6 +49,7 @@ type Finder struct {
 
 	conversions     []call
 	conversionsRead time.Time
+	policies        *cnipolicy.Finder
 }
 
 // cached lets the API server answer a list from its cache.

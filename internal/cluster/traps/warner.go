@@ -37,6 +37,7 @@ type Warner struct {
 	Log      hclog.Logger
 
 	pods     suspects[*corev1.Pod]
+	peers    suspects[*corev1.Pod]
 	services suspects[*corev1.Service]
 	recorded map[Trap]time.Time
 }
@@ -85,7 +86,7 @@ func (w *Warner) look(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recheckAfter)
 	defer cancel()
 	now := time.Now()
-	var waiting []*corev1.Pod
+	var waiting, placed []*corev1.Pod
 	var ofPods []Trap
 	onNomad := map[string][]*corev1.Pod{} // by namespace
 	pods := w.Caches.UnboundPods()
@@ -101,7 +102,7 @@ func (w *Warner) look(ctx context.Context) error {
 		}
 		if pod.Spec.NodeName != "" && active(pod) {
 			onNomad[pod.Namespace] = append(onNomad[pod.Namespace], pod)
-			ofPods = append(ofPods, podTraps(pod)...)
+			ofPods, placed = append(ofPods, podTraps(pod)...), append(placed, pod)
 		}
 		if active(pod) || now.Sub(pod.CreationTimestamp.Time) < recheckAfter { // a pod can end between two looks
 			ofPods = append(ofPods, missingPrefixes("Pod", pod)...)
@@ -121,12 +122,13 @@ func (w *Warner) look(ctx context.Context) error {
 	})
 	ofClaims, claimsErr := w.Finder.Claims(ctx, w.pods.due(now, waiting))
 	ofServices, servicesErr := w.Finder.Services(ctx, w.services.due(now, services))
+	ofPeers, peersErr := w.Finder.Peers(ctx, w.peers.due(now, placed))
 	maps.DeleteFunc(w.recorded, func(_ Trap, at time.Time) bool { return now.Sub(at) > repeatAfter })
-	for _, t := range slices.Concat(ofClaims, ofServices, ofPods, ofKeys) {
+	for _, t := range slices.Concat(ofClaims, ofServices, ofPods, ofPeers, ofKeys) {
 		if w.recorded[t].IsZero() {
 			w.recorded[t] = now
 			w.Recorder.Eventf(&t.Object, corev1.EventTypeWarning, string(t.Reason), "%s; %s: %s", t.Found, t.Breaks, t.Remedy)
 		}
 	}
-	return errors.Join(claimsErr, servicesErr)
+	return errors.Join(claimsErr, servicesErr, peersErr)
 }
