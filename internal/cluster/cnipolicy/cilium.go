@@ -90,6 +90,16 @@ func (s selector) mayMatch(set map[string]string) bool {
 	})
 }
 
+// namespace returns the only namespace that s selects by name, or "".
+func (s selector) namespace() string {
+	for _, r := range s {
+		if r.Key == ciliumNamespace && r.Operator == metav1.LabelSelectorOpIn && len(r.Values) == 1 {
+			return r.Values[0]
+		}
+	}
+	return ""
+}
+
 // includes reports whether other has all requirements of s, so that s selects all that other does.
 func (s selector) includes(other selector) bool {
 	return !slices.ContainsFunc(s, func(r metav1.LabelSelectorRequirement) bool {

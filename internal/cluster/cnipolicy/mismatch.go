@@ -32,6 +32,17 @@ type peer struct {
 	services []metav1.ObjectMeta
 	// addresses is the range of the pods on Nomad. It is the zero value if that is unknown.
 	addresses netip.Prefix
+	// steps has the work of [peer.repeated] for the rules of each namespace.
+	steps map[string]int
+}
+
+// mostSteps limits peer.steps, because each pod is compared with the policies of all namespaces.
+const mostSteps = 5_000_000
+
+// direction is the ingress or the egress of the policies of a namespace, or of the clusterwide ones.
+type direction struct {
+	namespace string
+	egress    bool
 }
 
 // share is [rule.share] for the pod's range. Of an unknown range, only a rule for all addresses has a share.
@@ -46,44 +57,62 @@ func (p *peer) share(r *rule) (some, all bool) {
 // mismatches returns the rules that have another effect if the pod runs on Nomad. An allow rule that matches only there
 // is not among them, because it is the way out for the others.
 func (p *peer) mismatches(rules []rule) iter.Seq2[*rule, Mismatch] {
-	var atHome, onNomad, partly []*rule
+	atHome, onNomad := map[direction][]*rule{}, map[direction][]*rule{}
+	var selecting, partly []*rule
+	admits, anyAdmits := map[direction]bool{}, map[bool]bool{}
+	p.steps = map[string]int{}
 	for i := range rules {
 		r := &rules[i]
+		d := direction{r.policy.Namespace, r.egress}
 		if r.selects(p) {
-			atHome = append(atHome, r)
+			selecting = append(selecting, r)
+			atHome[d] = append(atHome[d], r)
+			if !r.deny {
+				admits[d], anyAdmits[r.egress] = true, true
+			}
 		}
 		some, all := p.share(r)
 		if all {
-			onNomad = append(onNomad, r)
+			onNomad[d] = append(onNomad[d], r)
 		}
 		if some && r.deny {
 			partly = append(partly, r)
 		}
 	}
 	return func(yield func(*rule, Mismatch) bool) {
-		for _, r := range atHome {
+		for _, r := range selecting {
 			if !p.repeated(r, onNomad) && !yield(r, p.unmatched(r)) {
 				return
 			}
 		}
 		for _, r := range partly {
-			admits := func(o *rule) bool {
-				a, b := o.policy.Namespace, r.policy.Namespace
-				return !o.deny && o.egress == r.egress && (a == b || a == "" || b == "")
-			}
-			if (r.open || slices.ContainsFunc(atHome, admits)) && !p.repeated(r, atHome) && !yield(r, p.denied(r)) {
+			ns := r.policy.Namespace
+			admitted := admits[direction{ns, r.egress}] || admits[direction{"", r.egress}] || ns == "" && anyAdmits[r.egress]
+			if (r.open || admitted) && !p.repeated(r, atHome) && !yield(r, p.denied(r)) {
 				return
 			}
 		}
 	}
 }
 
-// repeated reports whether some rules have the effect of r, for all its pods and ports.
-func (p *peer) repeated(r *rule, by []*rule) bool {
+// repeated reports whether some rules have the effect of r, for all its pods and ports. Above mostSteps, none has.
+func (p *peer) repeated(r *rule, by map[direction][]*rule) bool {
+	ns := r.subject.namespace() // the rules of other namespaces are for other pods
+	steps := p.steps[ns]
+	defer func() { p.steps[ns] = steps }()
+	has := func(rules []*rule, want port) bool {
+		for _, o := range rules {
+			if steps += 1 + len(o.ports) + len(o.subject)*len(r.subject); steps > mostSteps {
+				return false
+			}
+			if o.deny == r.deny && o.subject.includes(r.subject) && o.has(want) {
+				return true
+			}
+		}
+		return false
+	}
 	return !slices.ContainsFunc(r.portsFor(p.pod), func(want port) bool {
-		return !slices.ContainsFunc(by, func(o *rule) bool {
-			return o.egress == r.egress && o.deny == r.deny && o.subject.includes(r.subject) && o.has(want)
-		})
+		return !has(by[direction{ns, r.egress}], want) && (ns == "" || !has(by[direction{"", r.egress}], want))
 	})
 }
 

@@ -73,6 +73,8 @@ func TestMismatches(t *testing.T) {
 			admitsWeb + "NP shop ingress: [{ports: [{port: 70, endPort: 90}]}]",
 			admitsWeb + "NP shop ingress: [{from: [BLOCK], ports: [{protocol: TCP}]}]",
 			admitsWeb + "CNP - ingress: [{fromEntities: [world], toPorts: [{ports: [{port: '80'}]}]}]",
+			"CNP - endpointSelector: {matchLabels: {io.kubernetes.pod.namespace: shop}}, ingress: [{fromEndpoints: [WEB]}]; " +
+				"NP shop podSelector: {}, ingress: [{from: [BLOCK]}]",
 			callsName + "NP shop egress: [{to: [BLOCK], ports: [{port: 80}]}]",
 			"NP shop egress: [{to: [SELECTS], ports: [{port: unknown}]}]",
 			"CNP other ingress: [{fromEndpoints: [WEB, {}]}]",

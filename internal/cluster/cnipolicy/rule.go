@@ -59,25 +59,34 @@ func (s serviceSelector) matches(service metav1.ObjectMeta) bool {
 }
 
 // share reports whether the rule matches some addresses of a range, and whether it matches all.
-func (r *rule) share(p netip.Prefix) (some, all bool) {
+func (r *rule) share(p netip.Prefix) (some, all bool) { return shareOf(r.blocks, p) }
+
+// shareOf passes on to each half of the range only what overlaps the range. So its work is linear in the blocks.
+func shareOf(blocks []block, p netip.Prefix) (some, all bool) {
 	within := func(outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) }
-	partly := false
-	for _, b := range r.blocks {
-		if within(b.cidr) && !slices.ContainsFunc(b.except, p.Overlaps) {
+	var partly []block
+	for _, b := range blocks {
+		if !b.cidr.Overlaps(p) {
+			continue
+		}
+		b.except = slices.DeleteFunc(slices.Clone(b.except), func(e netip.Prefix) bool { return !e.Overlaps(p) })
+		if within(b.cidr) && len(b.except) == 0 {
 			return true, true
 		}
-		partly = partly || b.cidr.Overlaps(p) && !slices.ContainsFunc(b.except, within)
+		if !slices.ContainsFunc(b.except, within) {
+			partly = append(partly, b)
+		}
 	}
-	if !partly {
+	if len(partly) == 0 {
 		return false, false
 	}
 	upper := p.Addr().As4()
 	upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
-	some, all = r.share(netip.PrefixFrom(p.Addr(), p.Bits()+1))
+	some, all = shareOf(partly, netip.PrefixFrom(p.Addr(), p.Bits()+1))
 	if some && !all {
 		return true, false
 	}
-	someAbove, allAbove := r.share(netip.PrefixFrom(netip.AddrFrom4(upper), p.Bits()+1))
+	someAbove, allAbove := shareOf(partly, netip.PrefixFrom(netip.AddrFrom4(upper), p.Bits()+1))
 	return some || someAbove, all && allAbove
 }
 
