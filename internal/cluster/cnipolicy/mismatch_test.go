@@ -176,3 +176,11 @@ func TestShareOfEachAddress(t *testing.T) {
 		}
 	}
 }
+
+// Cilium's schema has no maximum for this number. One policy that cannot be decoded fails the list of all namespaces.
+func TestLargeICMPType(t *testing.T) {
+	const policy = "CNP other ingress: [{fromEntities: [host], icmps: [{fields: [{type: 99999999999}]}]}]"
+	if got := fixFor(t, policy, netip.MustParsePrefix("10.77.0.0/16")); got != "" {
+		t.Errorf("got %q, want no mismatch", got)
+	}
+}
