@@ -2,6 +2,7 @@ package cnipolicy
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -52,7 +53,7 @@ type ciliumTraffic struct {
 	ICMPs []struct {
 		Fields []struct {
 			Family string
-			Type   intstr.IntOrString
+			Type   any // a name, or a number of any size
 		}
 	}
 }
@@ -134,7 +135,7 @@ func (t *ciliumTraffic) ports() (all []port) {
 	}
 	for _, icmp := range t.ICMPs {
 		for _, f := range icmp.Fields {
-			all = append(all, port{protocol: "ICMP " + cmp.Or(f.Family, "IPv4") + " " + f.Type.String()})
+			all = append(all, port{protocol: fmt.Sprintf("ICMP %s %v", cmp.Or(f.Family, "IPv4"), f.Type)})
 		}
 	}
 	return all
