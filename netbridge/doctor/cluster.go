@@ -102,7 +102,7 @@ func checkCluster(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix, h host
 	check := report.Check{Where: atCluster, What: "plugin"}
 	switch {
 	case hasPlugin("cilium-cni") || hasDevice(func(n string) bool { return n == "cilium_host" }):
-		return checkCilium(s)
+		return checkCilium(s, h)
 	case hasPlugin("calico") || hasDevice(isCalico):
 		return checkCalico(c, s, hasDevice(func(n string) bool { return n == "bpfin.cali" }))
 	case hasPlugin("flannel") || c.flannel != nil:
@@ -158,9 +158,6 @@ func checkPodAddresses(podCIDRs []netip.Prefix, h host) []report.Check {
 
 // addPodSubnet is the remedy for pods outside the ranges of their Node.
 const addPodSubnet = "add the range of the pods to podSubnets of the fabric: nomad-kubelet nomad-setup --apply"
-
-// helmCilium is the start of a command that changes individual settings of Cilium.
-const helmCilium = "helm upgrade cilium cilium/cilium -n kube-system --reuse-values"
 
 func checkFlannel(c cluster, s *fabric.Settings, podCIDRs []netip.Prefix) []report.Check {
 	r := report.Report{}
@@ -252,22 +249,4 @@ func checkPools(c cluster, s *fabric.Settings) report.Check {
 			" with calicoctl"
 	}
 	return check
-}
-
-// checkCilium always warns, because Cilium's settings are not visible on the machine.
-func checkCilium(s *fabric.Settings) []report.Check {
-	ranges := "burstCIDR and hostCIDR"
-	if s != nil {
-		ranges = shortList([]netip.Prefix{s.BurstCIDR, s.HostCIDR})
-	}
-	// We do not recommend Cilium's "VTEP integration", its feature for reaching external VXLAN machines. It supports
-	// only the VXLAN network ID 2, and only one netmask for all ranges. It also needs the IP and MAC address of each
-	// Nomad client in Cilium's settings.
-	return []report.Check{{
-		Where: atCluster, What: "plugin", Result: report.Warn,
-		Found: "Cilium, which is not tested with netbridge",
-		Breaks: "with BPF host routing, packets bypass nftables; with BPF masquerading, packets to " + ranges +
-			" have the address of their node",
-		Remedy: helmCilium + " --set bpf.hostLegacyRouting=true --set bpf.masquerade=false",
-	}}
 }

@@ -285,8 +285,10 @@ func TestClusterNetwork(t *testing.T) {
 			"", ""},
 		"Calico, eBPF": {cluster{pools: pools("10.78.0.0/20", "10.77.0.0/16")},
 			machineWith(link{name: "cali1"}, link{name: "bpfin.cali"}), "warn Calico's data plane", "linuxDataplane"},
-		"Cilium": {cluster{}, machineWith(link{name: "cilium_host"}), "warn plugin",
-			"bpf.hostLegacyRouting=true"},
+		"Cilium": {cluster{}, machineWith(link{name: "cilium_host"},
+			link{name: "cninb0", addrs: prefixes("10.78.0.1/32")}), "", "Cilium"},
+		"Cilium, nb0": {cluster{}, machineWith(link{name: "cilium_host"},
+			link{name: "nb0", addrs: prefixes("10.78.0.1/32")}), "warn device nb0", "nodeDevice: cninb0"},
 		"unknown": {cluster{types: []string{"aws-cni"}, file: "x"}, host{}, "unknown plugin", "aws-cni"},
 		"none":    {cluster{err: os.ErrNotExist}, host{}, "unknown plugin", "not exist"},
 	} {
