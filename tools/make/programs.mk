@@ -22,6 +22,7 @@ NEWEST_BINS := $(KUBE_PROGRAMS:%=bin/newest/%)
 OLDEST_VERSIONS := -kubernetes=1.31.4 -helm=3.19.0
 CONSUL := 1.14.11
 CNI := github.com/containernetworking/plugins
+CILIUM := github.com/cilium/cilium
 METRICS_SERVER := v0.8.0
 PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.94.2
 
@@ -90,6 +91,17 @@ bin/autoscaler: tools/autoscaler/devclients/main.go
 bin/fission: tools/fission/go.mod tools/fission/environment/main.go
 	@echo "Building Fission (4 minutes without a cache)"
 	@cd tools/fission && $(BUILD) -ldflags "-s -w" -o ../../$@.new/ tool $(PROGRESS)
+	@rm -rf $@ && mv $@.new $@ && touch $@
+
+# The agent compiles the sources in bpf when it starts.
+bin/cilium: tools/cilium/go.mod
+	@echo "Building Cilium (10 minutes without a cache)"
+	@cd tools/cilium && read -r version dir < <($(GO) list -f '{{.Module.Version}} {{.Module.Dir}}' $(CILIUM)/daemon) && \
+		$(BUILD) -tags osusergo,ipam_provider_operator -gcflags "all=-N -l -dwarf=false" \
+		-ldflags "-s -w -X $(CILIUM)/pkg/version.ciliumVersion=$${version#v}" -o ../../$@.new/ tool $(PROGRESS) && \
+		cp -rT --no-preserve=mode "$$dir/bpf" ../../$@.new/bpf && \
+		cp -rT --no-preserve=mode "$$dir/install/kubernetes/cilium" ../../$@.new/chart
+	@cd $@.new && mv daemon cilium-agent && mv operator cilium-operator && mv responder cilium-health-responder
 	@rm -rf $@ && mv $@.new $@ && touch $@
 
 bin/built/cyclonedx-gomod bin/built/otelcol: bin/built/%: tools/%/go.mod

@@ -273,3 +273,7 @@ test-netbridge-short: ## Run only the main tests of the pod network
 test-netbridge test-netbridge-short: bin/docker-29/runc
 test-netbridge-short netbridge-alone: programs network-programs bin/runsc
 	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(call lanes,netbridge,$@)
+
+.PHONY: test-cilium
+test-cilium: programs bin/kube-proxy bin/helm bin/cilium ## Run the pod network beside Cilium (as root, not in CI)
+	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(call lanes,netbridge,$@)
