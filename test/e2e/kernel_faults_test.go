@@ -47,7 +47,7 @@ func TestKernelsOfFaultyClient(t *testing.T) {
 	}
 }
 
-// The sandbox of an earlier release has a kernel for each container. It goes on that way.
+// The sandbox of an earlier release goes on as it is. Up to the fourth, it has a kernel for each container.
 //
 //test:lane e2e-upgrade
 func TestUpgradeOfSandbox(t *testing.T) {
@@ -82,9 +82,13 @@ func TestUpgradeOfSandbox(t *testing.T) {
 		}
 	}
 	debug(t, kube, old, "debug", "", "true", nil)
-	await(t, kube, old, time.Minute, "refusing the ephemeral container", func(p *corev1.Pod) bool {
+	want := "Completed"
+	if releaseIs(t, "070bbc32", "dff97a3a", "225e771f") {
+		want = "UnsupportedByNomad"
+	}
+	await(t, kube, old, time.Minute, "ending the ephemeral container as "+want, func(p *corev1.Pod) bool {
 		end := ephemeralState(p, "debug").Terminated
-		return end != nil && end.Reason == "UnsupportedByNomad"
+		return end != nil && end.Reason == want
 	})
 	remove(t, kube, old, nil)
 	awaitGone(t, kube, old, time.Minute)
