@@ -56,7 +56,7 @@ func Check(where string, nodes []corev1.Node, hosts netip.Prefix) (checks []repo
 			Breaks: "regular pods on different nodes are cut off after each reboot, and whenever a node lacks netbridge",
 			Remedy: "set podNetwork.fabric.nodeDevice: " + Skipped + " in values.yaml, " +
 				"and run nomad-kubelet nomad-setup --apply\n" +
-				"first upgrade netbridge, and remove podNetwork.agent.device (docs/network/topology.md#the-overlay-device)",
+				"that needs the current netbridge, and no podNetwork.agent.device (docs/network/topology.md#the-overlay-device)",
 			SideEffect: "regular pods on different nodes are cut off from each other once, for up to two minutes",
 		})
 	}
