@@ -4,7 +4,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
@@ -70,18 +69,7 @@ func TestUpgradeBesideCalico(t *testing.T) {
 	defer func() { program = current }()
 	b := newCalicoBed(t)
 	onNomad := b.install()
-	awaitCalico := func(overlay bool) {
-		t.Helper()
-		for _, n := range b.nodes {
-			eventually(t, "Calico's choice on "+n.Name, 20*time.Second, func() bool {
-				address, _ := n.chosen()
-				return b.settings.HostCIDR.Contains(address) == overlay
-			})
-		}
-		time.Sleep(harness.Patient(200 * time.Millisecond)) // the stand-in then replaces its tunnels
-		awaitCall(t, b.from, b.to)
-	}
-	awaitCalico(true)
+	b.awaitChoice(true)
 	awaitCall(t, onNomad, b.denied)
 
 	restart := func(h *host) { h.kill(); h.start(); h.waitSettled() }
@@ -96,7 +84,7 @@ func TestUpgradeBesideCalico(t *testing.T) {
 	}
 	path := watchPath(t, b.denied)
 	path.probeFrom(onNomad)
-	awaitCalico(true)
+	b.awaitChoice(true)
 
 	// The way out. One node is off meanwhile, so its peers file has the old name.
 	b.nodes[1].kill()
@@ -106,7 +94,7 @@ func TestUpgradeBesideCalico(t *testing.T) {
 	for _, n := range b.nodes {
 		restart(n.host)
 	}
-	awaitCalico(false)
+	b.awaitChoice(false)
 	awaitCall(t, onNomad, b.from)
 	awaitCall(t, onNomad, b.to)
 	path.end()

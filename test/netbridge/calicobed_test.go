@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,6 +42,8 @@ type calicoNode struct {
 	// address is what the real one writes into the annotation projectcalico.org/IPv4Address.
 	address netip.Addr
 	changes int
+	// tunnel has the addresses of both ends of the current tunnel.
+	tunnel atomic.Pointer[[2]netip.Addr]
 }
 
 // calicoSkips matches the devices that first-found skips.
@@ -67,7 +70,7 @@ func newCalicoBed(t *testing.T) *calicoBed {
 		b.writeRules(n)
 		monitors.Go(func() { n.monitor(t, b.nodes[1-i]) })
 	}
-	awaitCall(t, b.from, b.to)
+	b.awaitChoice(false)
 	return b
 }
 
@@ -119,9 +122,25 @@ func (n *calicoNode) chosen() (netip.Addr, int) {
 	return n.address, n.changes
 }
 
+func (n *calicoNode) hasTunnel(own, peer netip.Addr) bool {
+	ends := n.tunnel.Load()
+	return ends != nil && *ends == [2]netip.Addr{own, peer}
+}
+
+// awaitChoice waits until both nodes have a tunnel between their overlay addresses, or between their real ones.
+func (b *calicoBed) awaitChoice(overlay bool) {
+	b.t.Helper()
+	eventually(b.t, "Calico's choice", 20*time.Second, func() bool {
+		one, _ := b.nodes[0].chosen()
+		two, _ := b.nodes[1].chosen()
+		return b.settings.HostCIDR.Contains(one) == overlay && b.settings.HostCIDR.Contains(two) == overlay &&
+			b.nodes[0].hasTunnel(one, two) && b.nodes[1].hasTunnel(two, one)
+	})
+	awaitCall(b.t, b.from, b.to)
+}
+
 // monitor follows the addresses of both nodes until the test ends.
 func (n *calicoNode) monitor(t *testing.T, other *calicoNode) {
-	var applied [2]netip.Addr
 	for ; t.Context().Err() == nil; time.Sleep(50 * time.Millisecond) {
 		found := n.firstFound()
 		n.mu.Lock()
@@ -131,13 +150,13 @@ func (n *calicoNode) monitor(t *testing.T, other *calicoNode) {
 		n.mu.Unlock()
 		own, _ := n.chosen()
 		peer, _ := other.chosen()
-		if applied == [2]netip.Addr{own, peer} {
+		if n.hasTunnel(own, peer) {
 			continue
 		}
 		script := strings.NewReplacer("OWN", own.String(), "PEER", peer.String(), "HERE", fmt.Sprint(n.number),
 			"THERE", fmt.Sprint(other.number)).Replace(`ip link delete vxlan.calico || true
 			iptables -t raw -F; iptables -t raw -A PREROUTING ! -s PEER -p udp --dport 4789 -j DROP
-			ip link add vxlan.calico address 66:00:00:00:00:0HERE mtu 1400 up type vxlan id 4096 local OWN dstport 4789
+			ip link add vxlan.calico address 66:00:00:00:00:0HERE mtu 1400 up type vxlan id 4096 local OWN dstport 4789 nolearning
 			ip address add 10.244.HERE.0/32 dev vxlan.calico
 			ip neighbour add 10.244.THERE.0 lladdr 66:00:00:00:00:0THERE dev vxlan.calico
 			bridge fdb add 66:00:00:00:00:0THERE dev vxlan.calico dst PEER
@@ -145,6 +164,6 @@ func (n *calicoNode) monitor(t *testing.T, other *calicoNode) {
 		if out, err := n.Try("sh", "-ec", script); err != nil {
 			t.Errorf("Calico's tunnel on %s: %v\n%s", n.Name, err, out)
 		}
-		applied = [2]netip.Addr{own, peer}
+		n.tunnel.Store(&[2]netip.Addr{own, peer})
 	}
 }
