@@ -45,8 +45,9 @@ func (s *site) testWayOutOfCalico(t *testing.T) {
 
 // testTalos adds a Node with the image of Talos. The pod network must not be installed yet.
 func (s *site) testTalos(t *testing.T) {
-	s.sh(t, `kubectl create -f - <<<'{apiVersion: v1, kind: Node, spec: {podCIDR: 10.244.9.0/24},
-		metadata: {name: talos, labels: {kubernetes.io/os: linux}}, status: {nodeInfo: {osImage: Talos (v1.11.2)}}}'`)
+	s.sh(t, `echo '{apiVersion: v1, kind: Node, spec: {podCIDR: 10.244.9.0/24},
+		metadata: {name: talos, labels: {kubernetes.io/os: linux}}, status: {nodeInfo: {osImage: Talos (v1.11.2)}}}' |
+		kubectl create -f -`)
 	defer s.sh(t, "kubectl delete node talos")
 	out := s.expect(t, "! nomad-kubelet nomad-setup --apply",
 		`(?s)nothing was changed.*validSubnets: \["0.0.0.0/0", "!10.78.0.0/20"\].*advertisedSubnets`)
