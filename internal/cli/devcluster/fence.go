@@ -32,6 +32,15 @@ func (c *Cluster) fence() fence {
 	case c.ownKubernetes():
 		f.bridges = []string{c.bridge(), c.onPremBridge()}
 	}
+	// When a device is deleted, its route goes first. Open connections then send their last packets at once.
+	if !c.opts.NoNomad && (c.ownKubernetes() || c.opts.Clients > 0) {
+		ranges = append(ranges, c.podSubnet())
+	}
+	if c.opts.PodNetwork {
+		f.ranges = append(f.ranges, c.underlay())
+	} else if c.opts.OnPremNode {
+		f.ranges = append(f.ranges, c.onPremSubnet())
+	}
 	for _, r := range ranges {
 		f.ranges = append(f.ranges, netip.MustParsePrefix(r))
 	}

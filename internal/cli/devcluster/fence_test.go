@@ -45,7 +45,7 @@ func TestFence(t *testing.T) {
 			nftlab.CheckListings(t, machine)
 
 			for from, want := range map[*netlab.NS]string{machine: c.machineSends, pod: c.podSends} {
-				for _, to := range []string{service, regular, burst, overlay, other} {
+				for _, to := range []string{cluster.nodeIP(), service, regular, burst, overlay, other} {
 					conn, err := from.Dial(t.Context(), "udp4", to+":9")
 					if err != nil {
 						t.Fatal(err)
