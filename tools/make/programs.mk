@@ -102,6 +102,7 @@ bin/cilium: tools/cilium/go.mod
 		cp -rT --no-preserve=mode "$$dir/bpf" ../../$@.new/bpf && \
 		cp -rT --no-preserve=mode "$$dir/install/kubernetes/cilium" ../../$@.new/chart
 	@cd $@.new && mv daemon cilium-agent && mv operator cilium-operator && mv responder cilium-health-responder
+	@find $@.new -name '*.go' -delete # go vet ./... would take them for ours
 	@rm -rf $@ && mv $@.new $@ && touch $@
 
 bin/built/cyclonedx-gomod bin/built/otelcol: bin/built/%: tools/%/go.mod
