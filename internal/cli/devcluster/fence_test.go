@@ -54,7 +54,7 @@ func TestFence(t *testing.T) {
 					conn.Close()
 				}
 				var got string
-				_ = outside.SetReadDeadline(time.Now().Add(20 * time.Second))
+				_ = outside.SetReadDeadline(time.Now().Add(20 * time.Second)) // it fails only for a closed socket
 				for buf := make([]byte, 64); !strings.HasSuffix(got, other); {
 					n, _, err := outside.ReadFrom(buf)
 					if err != nil {

@@ -33,12 +33,14 @@ func TestFenceScriptOutlastsItsCommand(t *testing.T) {
 	machine.Must(cmd.Start)
 	var pid int
 	for limit := time.Now().Add(30 * time.Second); pid == 0; time.Sleep(20 * time.Millisecond) {
-		text, _ := os.ReadFile(file)
+		text, _ := os.ReadFile(file) // until the command has written it, pid stays 0
 		if pid, _ = strconv.Atoi(strings.TrimSpace(string(text))); time.Now().After(limit) {
 			t.Fatal("the command has not started")
 		}
 	}
-	_ = cmd.Process.Signal(syscall.SIGTERM)
+	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
 	_ = cmd.Wait() // it ends by the signal
 	if syscall.Kill(pid, syscall.SIGKILL) == nil {
 		t.Errorf("the command still runs, with the tables %q", machine.Run("nft list tables"))
@@ -55,8 +57,10 @@ func TestFenceScriptWithVPN(t *testing.T) {
 	machine.Run("ip route add 128.0.0.0/1 via 192.0.3.2")
 	router.Run("nft add table ip seen ; add chain ip seen in { type filter hook prerouting priority 0 ; }")
 	router.Run("nft add rule ip seen in ip daddr 10.96.0.1 counter")
-	out, err := machine.Try(testTools+"fence.sh", "bash", "-c", "echo >/dev/udp/10.96.0.1/9; sleep 0.5")
-	if seen := router.Run("nft list table ip seen"); err == nil && !strings.Contains(seen, "packets 0") {
+	out, err := machine.Try(testTools+"fence.sh", "bash", "-c", "echo >/dev/udp/10.96.0.1/9 || true")
+	if seen := router.Run("nft list table ip seen"); !strings.Contains(seen, "packets 0") {
 		t.Errorf("a packet has left, and the fence says: %s", out)
+	} else if err != nil || !strings.Contains(out, "The fence has stopped 1.") {
+		t.Errorf("the fence has not seen the packet: %v: %s", err, out)
 	}
 }

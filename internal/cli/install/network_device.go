@@ -43,7 +43,7 @@ func (n *network) planNodeDevice(ctx context.Context, p *Plan, device string) {
 }
 
 // checkNodeAddresses refuses a new pod network whose addresses Talos would take. An installed one gets a warning, so
-// that it can be upgraded.
+// that it can be upgraded, unless a kubelet has already taken an address.
 func (n *network) checkNodeAddresses(nodes []corev1.Node, hosts netip.Prefix) error {
 	if taken := nodedevice.TakenByKubelet(nodes, hosts); len(taken) > 0 && n.installed {
 		return fmt.Errorf("the kubelet uses an address of hostCIDR on %s: kubectl nomad status prints the fix",
