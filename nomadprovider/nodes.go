@@ -164,6 +164,13 @@ func (v view) kubeletOptions(ctrl *pods.Controller, conns *agents.Agents, log hc
 	return kubelet.Options{
 		Node: v.name, Pods: finder{ctrl, v.name}, List: func() []*corev1.Pod { return ctrl.Pods(v.name) }, Stats: used,
 		Metrics: kubelet.Metrics{Resource: used.Resource(), CAdvisor: used.CAdvisor(), Probes: ctrl.ProbeMetrics(v.name)},
+		Running: func(pod *corev1.Pod) map[string]string {
+			allocations := map[string]string{}
+			for _, r := range ctrl.Runs(pod) {
+				allocations[r.Container] = r.Alloc.ID
+			}
+			return allocations
+		},
 	}
 }
 

@@ -59,8 +59,12 @@ func ephemeralStatus(
 		v.ephemeralFromEvents(c, &st, ts)
 	case f.Alloc != nil && !r.Started.IsZero() && (r.ExitOf(r.Run) != nil || r.Pending || !over):
 		st.ContainerID, st.ImageID = ContainerID(f.Alloc.ID, task), cmp.Or(facts.Images[task], c.Image)
-		if st.State = (corev1.ContainerState{Terminated: v.exit(c, prev, r.ExitOf(r.Run))}); st.State.Terminated == nil {
+		switch st.State = (corev1.ContainerState{Terminated: v.exit(c, prev, r.ExitOf(r.Run))}); {
+		case st.State.Terminated != nil:
+		case v.countsAsRunning(task, r, prev):
 			st.State.Running = &corev1.ContainerStateRunning{StartedAt: metaTime(r.Started)}
+		default:
+			st.State = waiting(reasonCreating, "")
 		}
 	case over && (prev.ContainerID != "" || !ts.StartedAt.IsZero()):
 		st.ContainerID = ContainerID(f.Alloc.ID, task)

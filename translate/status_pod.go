@@ -30,7 +30,7 @@ func initialized(pod *corev1.Pod, s *corev1.PodStatus) bool {
 	for i := range pod.Spec.InitContainers {
 		st := &s.InitContainerStatuses[i]
 		if Sidecar(&pod.Spec.InitContainers[i]) {
-			if st.State.Running == nil && st.State.Terminated == nil || st.State.Running != nil && !started(st) {
+			if st.State.Running == nil || !started(st) {
 				return false
 			}
 		} else if t := st.State.Terminated; t == nil || t.ExitCode != 0 {

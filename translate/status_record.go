@@ -75,8 +75,8 @@ func (v *view) recorded(
 	}
 	exit := v.exit(c, prev, r.ExitOf(r.Run))
 	if exit == nil {
-		if v.facts.Starting[task] {
-			if prev.ContainerID == "" {
+		if !v.countsAsRunning(task, r, prev) {
+			if prev.ContainerID == "" && v.facts.Starting[task] {
 				st.ContainerID, st.ImageID = "", ""
 			}
 			st.State.Waiting = v.notStarted(init)
@@ -107,6 +107,12 @@ func (v *view) recorded(
 	}
 	st.LastTerminationState = corev1.ContainerState{Terminated: exit}
 	return st
+}
+
+// countsAsRunning reports whether the latest run, which has no exit yet, has the state "running". One that is known to
+// have ended only keeps that state, because its program may never have run.
+func (v *view) countsAsRunning(task string, r Record, prev corev1.ContainerStatus) bool {
+	return !v.facts.Starting[task] && (!r.Pending || prev.State.Running != nil && prev.RestartCount >= r.Run)
 }
 
 // beforeStart returns the state of a container that has never started.

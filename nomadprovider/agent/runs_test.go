@@ -158,6 +158,23 @@ func TestOrder(t *testing.T) {
 	b.allowed("four", "id", true)
 }
 
+// A container whose program was not seen to run lets nothing start, until a later run has started.
+func TestFailedStartFulfilsNoRule(t *testing.T) {
+	for _, done := range []runtimespec.Done{runtimespec.DoneStarted, runtimespec.DoneReady} {
+		b := newRunsFixture(t)
+		b.change("web", func(r *podruns.Run) { r.Rule.After, r.WaitingID = []string{"side"}, "id" })
+		b.change("side", func(r *podruns.Run) {
+			r.Start("1", 0, time.Now())
+			r.Rule.Done, r.Unconfirmed = done, true
+		})
+		b.allowed("web", "id", false)
+		b.change("side", func(r *podruns.Run) { r.End("", time.Now()) })
+		b.allowed("web", "id", false)
+		b.change("side", func(r *podruns.Run) { r.Start("2", 1, time.Now()) })
+		b.allowed("web", "id", true)
+	}
+}
+
 // A sleeper is stopped when the actual container may start.
 func TestStandInEnds(t *testing.T) {
 	b := newRunsFixture(t)

@@ -76,15 +76,15 @@ func (r *runs) mayStartLocked(c *podContainer, allocation string) bool {
 
 // done reports whether the containers that wait for this one may start.
 func (c *podContainer) done() bool {
-	switch {
+	switch runs := c.Running() && !c.Unconfirmed && !c.Starting; {
 	case c.markedDone:
 		return true
 	case c.Rule.Done == runtimespec.DoneStarted:
-		return !c.Started.IsZero() && !c.Rebooted
+		return !c.Started.IsZero() && !c.Unconfirmed && !c.Rebooted
 	case c.Rule.Done == runtimespec.DoneReady:
-		return c.Running() && !c.Starting && c.Passed
+		return runs && c.Passed
 	case c.Rule.Done == runtimespec.DoneHooked:
-		return c.Running() && !c.Starting || len(c.Ends) > 0 || c.NextStart.Problem != "" || c.BusyClaim != ""
+		return runs || len(c.Ends) > 0 || c.NextStart.Problem != "" || c.BusyClaim != ""
 	case c.Rule.Done == runtimespec.DoneEnded:
 		last := c.Last()
 		return last != nil && !c.Running() && !c.Rebooted && last.Code != nil && *last.Code == 0

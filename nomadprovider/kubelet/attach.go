@@ -13,7 +13,7 @@ func (s *Server) attach(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// Like the kubelet, reject a container that is not running (GetAttach in pkg/kubelet/kubelet_pods.go).
-	if t.allocID == "" || t.status == nil || t.status.State.Running == nil {
+	if !t.runs() {
 		fail(w, http.StatusInternalServerError,
 			fmt.Errorf("container %s not found in pod %s_%s", t.container, t.pod.Name, t.pod.Namespace))
 		return

@@ -24,7 +24,7 @@ func (s *Server) exec(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// Reject a container that is not running. The kubelet does the same in ExecInContainer.
-	if t.allocID == "" || t.status != nil && t.status.State.Running == nil {
+	if t.allocID == "" || t.status != nil && !t.runs() {
 		fail(w, http.StatusInternalServerError, fmt.Errorf("container not found (%q)", t.container))
 		return
 	}

@@ -97,7 +97,7 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 		Name: runtimespec.LogName(t.pod.Namespace, t.pod.Name, string(t.pod.UID), t.container),
 		// If the container waits for a restart, --previous must show the log of its last run, as on a kubelet. For the
 		// agent, that is still the current log.
-		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil),
+		Previous: o.Previous && (t.status == nil || t.status.State.Waiting == nil || t.runs()),
 		Options:  o,
 	})
 	if err != nil {
@@ -167,6 +167,9 @@ func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 	if o.Previous && (t.status == nil || t.status.LastTerminationState.Terminated == nil) {
 		return fmt.Errorf("previous terminated container %q in pod %q not found", name, pod)
 	}
+	if t.runs() {
+		return nil
+	}
 	if t.allocID == "" && t.status != nil && t.status.State.Terminated != nil {
 		// Nomad may have removed the job of a finished pod. Take the allocation ID from the container status, so that
 		// the check below does not report "waiting to start".
@@ -176,7 +179,7 @@ func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 		return fmt.Errorf("container %q in pod %q is waiting to start: %s", name, pod, waitingReason(t.status))
 	}
 	st := t.status.State
-	if st.Running != nil || st.Terminated != nil || t.status.LastTerminationState.Terminated != nil {
+	if st.Terminated != nil || t.status.LastTerminationState.Terminated != nil {
 		return nil
 	}
 	switch reason := waitingReason(t.status); reason {

@@ -16,7 +16,7 @@ func (s *Server) portForward(w http.ResponseWriter, r *http.Request) {
 		fail(w, code, err)
 		return
 	}
-	if t.allocID == "" || t.pod.Status.Phase != corev1.PodRunning {
+	if t.allocID == "" || t.pod.Status.Phase != corev1.PodRunning && len(t.running) == 0 {
 		fail(w, http.StatusInternalServerError, fmt.Errorf("pod %q is not running", t.pod.Name))
 		return
 	}

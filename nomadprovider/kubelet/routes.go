@@ -97,6 +97,13 @@ type target struct {
 	client, allocID string
 	container       string
 	status          *corev1.ContainerStatus
+	// running is the result of [Options.Running].
+	running map[string]string
+}
+
+// runs reports whether the container has a process, as far as anybody knows.
+func (t *target) runs() bool {
+	return t.allocID != "" && (t.running[t.container] != "" || t.status != nil && t.status.State.Running != nil)
 }
 
 func newTarget(pod *corev1.Pod, alloc *api.Allocation) *target {
@@ -132,7 +139,11 @@ func (s *Server) findPod(r *http.Request) (*target, int, error) {
 	if uid := r.PathValue("uid"); uid != "" && string(pod.UID) != uid {
 		return nil, http.StatusNotFound, fmt.Errorf("pod %q does not exist", name)
 	}
-	return newTarget(pod, alloc), 0, nil
+	t := newTarget(pod, alloc)
+	if s.o.Running != nil {
+		t.running = s.o.Running(pod)
+	}
+	return t, 0, nil
 }
 
 // locate reports whether the pod has a container named t.container, and sets t.status to that container's status. For
@@ -160,8 +171,7 @@ func (t *target) locate() bool {
 	}
 	if ephemeral {
 		// An ephemeral container has its own allocation.
-		t.allocID = ""
-		if t.status != nil {
+		if t.allocID = t.running[t.container]; t.allocID == "" && t.status != nil {
 			t.allocID = translate.ContainerAlloc(t.status.ContainerID)
 		}
 	}

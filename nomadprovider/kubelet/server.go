@@ -80,6 +80,9 @@ type Options struct {
 	Pods        Pods
 	// List returns all pods of the node. If List is nil, requests for /pods fail.
 	List func() []*corev1.Pod
+	// Running returns the allocation's ID for each container of a pod whose process runs. The pod's status can be late,
+	// and hides a container during its postStart hook. If Running is nil, only the status counts.
+	Running func(*corev1.Pod) map[string]string
 	// HostNetwork reports whether all pods use the network of their client.
 	HostNetwork bool
 	// Stats is optional. Without it, /stats/summary does not exist.

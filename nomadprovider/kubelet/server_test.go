@@ -230,6 +230,28 @@ func (streamers) PortForward(w http.ResponseWriter, _ *http.Request, p agents.Po
 	_, _ = fmt.Fprint(w, "portForward ", p, " ", name, " ", uid)
 }
 
+// The status hides a container during its postStart hook, and can be late.
+func TestStreamsIgnoreStatusOfRunningProcess(t *testing.T) {
+	pod := testPod()
+	pod.Status.Phase = corev1.PodPending
+	pod.Status.ContainerStatuses[0].State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{}}
+	pod.Spec.EphemeralContainers = make([]corev1.EphemeralContainer, 1)
+	pod.Spec.EphemeralContainers[0].Name = "dbg"
+	for _, running := range []map[string]string{nil, {"web": "a1", "dbg": "e1"}} {
+		u := serve(t, &pods{pod: pod, alloc: "a1", client: "c1"}, func(o *Options) {
+			o.Agents, o.Running = streamers{}, func(*corev1.Pod) map[string]string { return running }
+		})
+		for path, want := range map[string]string{
+			"/exec/default/p/web?command=id": "exec c1 web-a1 [id]", "/attach/default/p/web": "attach c1 web-a1",
+			"/attach/default/p/dbg": "attach c1 dbg-e1", "/portForward/default/p": "portForward {c1 a1 false} p 1",
+		} {
+			if code, body := fetch(t, u+path); (body == want) != (running != nil) {
+				t.Errorf("%s with the processes %v: got %d %q", path, running, code, body)
+			}
+		}
+	}
+}
+
 // exec, attach and port-forward are forwarded to the agent.
 func TestStreams(t *testing.T) {
 	pod := testPod()

@@ -121,7 +121,7 @@ func (m *Manager) Update(name string, run podruns.Run) {
 		delete(m.containers, name)
 		c = nil
 	}
-	if c != nil || !run.Running() || len(run.Lifecycle) == 0 || m.managerCtx.Err() != nil {
+	if c != nil || !run.Running() || run.Unconfirmed || len(run.Lifecycle) == 0 || m.managerCtx.Err() != nil {
 		return
 	}
 	c = &container{

@@ -67,6 +67,9 @@ type Run struct {
 	Disconnected bool `json:"disconnected,omitempty"`
 	// Started is when the container last started, or zero if it has never started.
 	Started time.Time `json:"started,omitzero"`
+	// Unconfirmed is true if the program of the latest start was not seen to run. Such a run has ended, or ends by
+	// itself. It counts for the back-off, but never as a start for the status or the start order.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Ended is when the container exited after its latest start. It is zero while the container runs.
 	Ended time.Time `json:"ended,omitzero"`
 	// Ends has the container's most recent exits, oldest first.
@@ -120,7 +123,7 @@ const keptEnds = 3
 // Start records that the container has started with the given Docker ID.
 func (r *Run) Start(id string, restarts int, now time.Time) {
 	r.ID, r.Restarts, r.Started, r.Ended = id, restarts, now, time.Time{}
-	r.WaitingID, r.Sleeper, r.BusyClaim, r.Rebooted = "", "", "", false
+	r.WaitingID, r.Sleeper, r.BusyClaim, r.Rebooted, r.Unconfirmed = "", "", "", false, false
 }
 
 // End records the exit of a running container, and calculates its restart back-off. If the container is not running,

@@ -23,6 +23,8 @@ type metadata struct {
 	Name string `json:"name,omitempty"`
 	// Sleeper is true if the container runs the sleeper process instead of its real program.
 	Sleeper bool `json:"standIn,omitempty"`
+	// Failed is true if the container runs the replacement of [call.replaceFailed].
+	Failed bool `json:"failed,omitempty"`
 	// Log is the path of the container's log.
 	Log string `json:"log,omitempty"`
 	// Message is the path of the file with the termination message.

@@ -247,8 +247,10 @@ func (c *call) createProgram(d draft) error {
 	if err := spec.write(filepath.Join(c.bundle, specFile)); err != nil {
 		return err
 	}
-	if err := c.runNext(); err != nil && (c.replaceFailed(spec, process, meta.Message, err) != nil || c.runNext() != nil) {
-		return err // the first error is more useful
+	if err := c.runNext(); err != nil {
+		if meta.Failed = true; c.replaceFailed(spec, process, meta.Message, err) != nil || c.runNext() != nil {
+			return err // the first error is more useful
+		}
 	}
 	if err := c.isolation.created(meta.Name); err != nil {
 		return err

@@ -22,7 +22,7 @@ type isolation interface {
 	created(name string) error
 	// describe adds to the metadata of a created container.
 	describe(*metadata)
-	// started follows the runtime's start. It returns why the program has not started.
+	// started follows the runtime's start. It returns nil only if the program runs. Otherwise the container ends.
 	started(metadata) error
 	// prepareExec precedes the runtime's exec.
 	prepareExec()

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
@@ -27,10 +28,8 @@ type inKernel struct {
 	keeper keeperapi.Keeper
 }
 
-// The pod's kernel is hostile, so each wait for it has a limit. See also [inKernel.ask].
+// The pod's kernel is hostile, so each wait for it has a limit. See also [startLimit] and [inKernel.ask].
 const (
-	// startLimit is when a process counts as started, although the kernel has not said so.
-	startLimit = time.Minute
 	// removeLimit is when a kernel is killed that still has an ended container. Docker waits 30 seconds.
 	removeLimit = 20 * time.Second
 	// endLimit is how long its processes then get to end.
@@ -52,6 +51,8 @@ const (
 var errNotYet = errors.New("the pod's kernel is not ready")
 
 var errLost = errors.New("the pod's kernel has ended")
+
+var errSilent = errors.New("the pod's kernel does not answer")
 
 func (c *inKernel) holdClaims(h *claimlock.Holder) (releasable bool) {
 	h.PID = c.keeper.PID() // a kernel keeps what it has once got
@@ -117,15 +118,24 @@ func (c *inKernel) describe(m *metadata) {
 	m.EarlierOOMKills, _ = memcgroup.OOMKills(m.OOMCounter) // fails if the keeper has just ended
 }
 
-func (c *inKernel) started(m metadata) error { return c.awaitStart(m.Keeper, c.id) }
-
-func (c *inKernel) awaitStart(k keeperapi.Keeper, id string) error {
-	if k.ID == "" {
-		return nil // a sleeper
+// started ends a kernel that does not answer, because it could start the program at any later time.
+func (c *inKernel) started(m metadata) error {
+	reply, err := c.awaitStart(m.Keeper, c.id)
+	switch {
+	case errors.Is(err, errSilent):
+		const cause = "it has not started a container in time. A small resources.limits.cpu can be the cause"
+		c.warn(m.Keeper.End(cause, endLimit))
+		return fmt.Errorf("%w: %s", errLost, cause)
+	case errors.Is(err, errLost), reply.Ended, reply.Booting:
+		return procstart.ErrEnded // the stand-in tells how
 	}
-	conn, reply, _ := c.ask(k, keeperapi.Request{Op: keeperapi.OpStarted, ID: id}, startLimit)
+	return err
+}
+
+func (c *inKernel) awaitStart(k keeperapi.Keeper, id string) (keeperapi.Reply, error) {
+	conn, reply, err := c.ask(k, keeperapi.Request{Op: keeperapi.OpStarted, ID: id}, startLimit)
 	conn.Close()
-	return reply.Err() // after any other error, the stand-in tells how the process has ended
+	return reply, err
 }
 
 // execute runs a command with a stand-in of its own. It returns only after a failure.
@@ -146,8 +156,8 @@ func (c *inKernel) execute(process object, m metadata) error {
 	if err := errors.Join(process.write(c.process), c.runNext(), conn.Close()); err != nil {
 		return err
 	}
-	if err := c.awaitStart(m.Keeper, id); err != nil {
-		return err
+	if reply, _ := c.awaitStart(m.Keeper, id); reply.Err() != nil { // after any other error, the stand-in tells the end
+		return reply.Err()
 	}
 	os.Exit(0)
 	return nil
@@ -193,7 +203,7 @@ func (c *inKernel) ask(
 		deadline, _ := podruns.System.Deadline(k.Allocation) // without it, the limit applies
 		late := !deadline.End.IsZero() && time.Now().After(deadline.End)
 		if waited := time.Since(begun); waited > limit || late && waited > podtime.MinimumGrace {
-			return conn, reply, errors.New("the pod's kernel does not answer")
+			return conn, reply, errSilent
 		}
 	}
 }

@@ -53,8 +53,8 @@ func (c *call) beginLog(name string, from podlogs.Source) string {
 	return path
 }
 
-// recordStart records that the container has started.
-func (c *call) recordStart() {
+// recordStart records that the container has started. confirmed is false if its program was not seen to run.
+func (c *call) recordStart(confirmed bool) {
 	n, err := c.readMetadata()
 	switch {
 	case err != nil:
@@ -72,6 +72,7 @@ func (c *call) recordStart() {
 				r.Kernel = n.Keeper.ID
 			}
 			r.Start(c.id, nextRun(r, podlogs.System, n.Log), time.Now())
+			r.Unconfirmed = !confirmed
 		})
 		if n.Log != "" {
 			err = errors.Join(err, podlogs.Start(n.Log))

@@ -65,7 +65,6 @@ func (inRunc) sleeperSign(pidFile string) string {
 // runc stores no environment, and the client sees its processes.
 
 func (inRunc) admit(draft, *pod) error         { return nil }
-func (inRunc) started(metadata) error          { return nil }
 func (inRunc) keepStateInMemory() error        { return nil }
 func (inRunc) created(string) error            { return nil }
 func (inRunc) prepareExec()                    {}

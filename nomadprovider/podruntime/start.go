@@ -9,8 +9,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
+
+// startLimit is how long the start of a program may take.
+const startLimit = time.Minute
 
 // start handles `runc start`. It returns only after a failure.
 //
@@ -18,17 +22,37 @@ import (
 // fails if the kernel has just killed its process. Nomad must see both as an ordinary exit; see [call.replaceFailed].
 func (c *call) start() error {
 	m, _ := c.readMetadata() // without it, an error fails the start
+	confirmed := false
 	if err := c.runNext(); err != nil {
 		if m.Message == "" || !exits(m.PIDFile) {
 			return err
 		}
 		c.warn(writeMessage(m.Message, runtimespec.StartError+explain(err.Error(), m.MemoryLimit)))
-	} else if err := c.isolation.started(m); err != nil {
-		c.warn(writeMessage(m.Message, runtimespec.StartError+err.Error()))
+	} else if m.Name != "" && !m.Sleeper && !m.Failed {
+		err := c.isolation.started(m)
+		if confirmed = err == nil; !confirmed && !errors.Is(err, procstart.ErrEnded) {
+			c.warn(writeMessage(m.Message, runtimespec.StartError+err.Error()))
+		}
 	}
-	c.recordStart()
+	c.recordStart(confirmed)
 	os.Exit(0)
 	return nil
+}
+
+func (inRunc) started(m metadata) error {
+	pid, err := readPID(m.PIDFile)
+	if err != nil {
+		return nil // somebody runs the runtime by hand; the shim always passes --pid-file
+	}
+	if err = procstart.Await(pid, startLimit); err != nil && !errors.Is(err, procstart.ErrEnded) {
+		_ = unix.Kill(pid, unix.SIGKILL) // fails if it has just ended
+	}
+	return err
+}
+
+func readPID(file string) (int, error) {
+	data, _ := os.ReadFile(file) // Atoi reports the error
+	return strconv.Atoi(strings.TrimSpace(string(data)))
 }
 
 // failedStartExit is how long a sandbox may take to exit after a failed start. gVisor waits two seconds.
@@ -36,8 +60,7 @@ const failedStartExit = 10 * time.Second
 
 // exits reports whether the process in a PID file ends within [failedStartExit].
 func exits(pidFile string) bool {
-	data, _ := os.ReadFile(pidFile) // Atoi reports the error
-	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
+	pid, err := readPID(pidFile)
 	if err != nil {
 		return false
 	}

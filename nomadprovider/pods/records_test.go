@@ -36,6 +36,8 @@ const stillRuns, noCode = -1, -2
 
 func withEnd(r agentapi.Run, change func(*podruns.End)) agentapi.Run { change(r.Last()); return r }
 
+func unconfirmed(r agentapi.Run) agentapi.Run { r.Unconfirmed = true; return r }
+
 func summary(pod *corev1.Pod) string {
 	st := pod.Status.ContainerStatuses[0]
 	state := func(s corev1.ContainerState) string {
@@ -62,6 +64,8 @@ func TestStatusFromRecord(t *testing.T) {
 	const sleeper = runtimespec.WaitCode
 	for name, tc := range map[string]struct {
 		never bool
+		// seen is true if a status has the first run as running.
+		seen  bool
 		run   agentapi.Run
 		nomad *api.TaskState
 		want  string
@@ -81,10 +85,23 @@ func TestStatusFromRecord(t *testing.T) {
 			want: "Failed, web #0: OOMKilled 137 web; -"},
 		"the agent has missed the code": {run: history(noCode), nomad: task("running", exit(7, 5), exit(sleeper, 11)),
 			want: "Running, web #0: Error 7 web; -"},
-		"nobody has the code yet": {run: history(noCode), nomad: task("running"), want: "Running, web #0: ready false; -"},
+		"nobody has the code yet": {seen: true, run: history(noCode), nomad: task("running"),
+			want: "Running, web #0: ready false; -"},
+		"nobody has the code of a short run": {run: history(noCode), nomad: task("running"),
+			want: "Running, web #0: ContainerCreating; -"},
+		"nobody has the code of the next run": {seen: true, run: history(1, noCode), nomad: task("running"),
+			want: "Running, web/1 #1: ContainerCreating; Error 1 web"},
+		"a failed start": {run: unconfirmed(history(stillRuns)), nomad: task("running"),
+			want: "Pending,  #0: ContainerCreating; -"},
+		"a failed start without a code": {run: unconfirmed(history(noCode)), nomad: task("running"),
+			want: "Pending,  #0: ContainerCreating; -"},
+		"a failed restart": {seen: true, run: unconfirmed(history(1, stillRuns)), nomad: task("running"),
+			want: "Running, web/1 #1: ContainerCreating; Error 1 web"},
+		"a failed start has ended": {never: true, run: unconfirmed(history(128)), nomad: task("dead", exit(128, 5)),
+			want: "Failed, web #0: Error 128 web; -"},
 		"Nomad has missed it, too": {run: history(noCode), nomad: task("running", exit(sleeper, 11)),
 			want: "Running, web #0: Error 137 web; -"},
-		"the agent is behind": {never: true, run: history(stillRuns), nomad: task("dead", exit(0, 5)),
+		"the agent is behind": {never: true, seen: true, run: history(stillRuns), nomad: task("dead", exit(0, 5)),
 			want: "Running, web #0: ready false; -"},
 		"interrupted": {never: true, nomad: task("dead", exit(0, 5)),
 			run:  withEnd(history(0), func(e *podruns.End) { e.Interrupted = true }),
@@ -97,6 +114,9 @@ func TestStatusFromRecord(t *testing.T) {
 					p.Spec.RestartPolicy = corev1.RestartPolicyNever
 				}
 			})
+			if r.runs["web-a1"] = history(stillRuns); tc.seen {
+				r.mustSync(pod, entry("running", tasks{"web": task("running")}))
+			}
 			r.runs["web-a1"] = tc.run
 			e := entry("running", tasks{"web": tc.nomad})
 			if tc.nomad.State == "dead" {

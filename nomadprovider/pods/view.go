@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// exitTimeout limits how long the pod's status waits for the details of an exit. The container is then reported as
-	// running, but not ready.
+	// exitTimeout limits how long the pod's status waits for the details of an exit. A running container then keeps
+	// that state, but is not ready.
 	exitTimeout = 3 * time.Second
 	// agentTimeout limits the wait for details that only the agent has. They cannot be added to a status later.
 	agentTimeout = time.Minute
@@ -114,7 +114,7 @@ func (c *Controller) Runs(pod *corev1.Pod) []Run {
 
 func (p *pass) runs() (out []Run) {
 	for _, k := range p.containers {
-		if k.State == podview.Running && !k.Alloc.ClientTerminalStatus() {
+		if k.State == podview.Running && !k.Run.Unconfirmed && !k.Alloc.ClientTerminalStatus() {
 			out = append(out, Run{k.Spec.Name, k.Alloc, k.Run.Started})
 		}
 	}

@@ -58,13 +58,27 @@ func checkedMounts(p *corev1.Pod) {
 	}
 }
 
+// missingInterpreter makes a script the command that runc finds, and that the kernel cannot load.
+func missingInterpreter(p *corev1.Pod) {
+	p.Annotations = map[string]string{"script": "#!/bin/missing\n"}
+	p.Spec.Volumes = []corev1.Volume{{Name: "script", VolumeSource: corev1.VolumeSource{
+		DownwardAPI: &corev1.DownwardAPIVolumeSource{Items: []corev1.DownwardAPIVolumeFile{{
+			Path: "run", Mode: new(int32(0o755)), FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.annotations['script']"},
+		}}},
+	}}}
+	c := &p.Spec.Containers[0]
+	c.Command, c.VolumeMounts = []string{"/script/run"}, []corev1.VolumeMount{{Name: "script", MountPath: "/script"}}
+}
+
 // An ending is a way in which a process ends.
 type ending struct {
 	name, script string
 	// only has the runtimes that the case is for, or is empty for all.
 	only   string
 	checks bool
-	change option
+	// neverRuns is true if no status may have the container as running, started or ready.
+	neverRuns bool
+	change    option
 	// act is called when the script has reached [works].
 	act func(*testing.T, *corev1.Pod)
 	// want matches the pod's phase and reason, and the container's restarts, reason, exit code and message.
@@ -94,7 +108,9 @@ var endings = []ending{
 			must(t, err)
 		}},
 	{name: "dies-by-signal", script: "ulimit -c 0; ulimit -s 256; f() { f; }; f", want: "^Failed 0 Error 139 $"},
-	{name: "missing-program", want: `(?s)^Failed 0 StartError 128 .*"missing`,
+	{name: "missing-interpreter", only: "container sandbox vm-pod", neverRuns: true,
+		want: `(?s)^Failed 0 (StartError 128|Error (1|255)) `, change: missingInterpreter},
+	{name: "missing-program", neverRuns: true, want: `(?s)^Failed 0 StartError 128 .*"missing`,
 		change: func(p *corev1.Pod) { p.Spec.Containers[0].Command = []string{"missing"} }},
 	{name: "fills-memory", only: "sandbox vm-pod", want: "^Failed 0 OOMKilled 137 $",
 		script: "exec dd if=/dev/zero of=/dev/null bs=200M count=1",
@@ -126,6 +142,9 @@ func TestRuntimesAgree(t *testing.T) {
 			t.Parallel()
 			ns := namespace(t, kube)
 			createGuestObjects(t, ns)
+			if runtime != "vm" {
+				t.Run("missing-sidecar", func(t *testing.T) { missingSidecar(t, ns, base.DeepCopy()) })
+			}
 			for _, e := range endings {
 				if slices.Contains(strings.Fields(cmp.Or(e.only, runtime)), runtime) {
 					t.Run(e.name, func(t *testing.T) { e.run(t, runtime, e.create(t, ns, base.DeepCopy())) })
@@ -178,9 +197,11 @@ func (e ending) run(t *testing.T, runtime string, p *corev1.Pod) {
 			t.Errorf("the log lacks %s", want)
 		}
 	}
-	p = await(t, kube, p, runtimeLimit, "ended", func(p *corev1.Pod) bool {
-		return phase(corev1.PodFailed)(p) || phase(corev1.PodSucceeded)(p)
-	})
+	ended := func(p *corev1.Pod) bool { return phase(corev1.PodFailed)(p) || phase(corev1.PodSucceeded)(p) }
+	if e.neverRuns && runtime != "vm" { // a VM runs before its command does
+		awaitWithoutStart(t, p, ended)
+	}
+	p = await(t, kube, p, runtimeLimit, "ended", ended)
 	st := status(p, "c")
 	end := cmp.Or(st.State.Terminated, &corev1.ContainerStateTerminated{})
 	got := fmt.Sprintf("%s%s %d %s %d %s",

@@ -13,7 +13,7 @@ func FuzzGuestOutput(f *testing.F) {
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		var passed bytes.Buffer
 		var short answer
-		signed, console := &afterSign{out: &passed, sign: make(chan struct{})}, &lastBytes{}
+		signed, console := &afterSign{out: &passed, sign: make(chan byte, 1)}, &lastBytes{}
 		for _, p := range [][]byte{first, second} {
 			_, _ = signed.Write(p)
 			_, _ = console.Write(p)

@@ -26,7 +26,7 @@ type kernel interface {
 	boot() error
 	// create takes a container whose tree is at its directory.
 	create(c *container) error
-	// start returns when the process has started. It takes the files.
+	// start returns when the process has started, or has already ended. It takes the files.
 	start(p *process, stdio [3]*os.File) (running, error)
 	// remove ends what is left of a container.
 	remove(c *container) (oomKilled bool, err error)
@@ -39,6 +39,8 @@ type kernel interface {
 
 // running is a process in a kernel.
 type running interface {
+	// confirmed is false if the process has ended before its program was seen to run.
+	confirmed() bool
 	signal(unix.Signal)
 	// wait returns the exit code.
 	wait() int
@@ -143,7 +145,7 @@ func (k *keeper) serve(conn keeperapi.Conn) {
 		k.runCommand(conn, r, files[0])
 		return
 	case r.Op == keeperapi.OpStarted:
-		err = k.awaitStart(r.ID)
+		answer.Ended, err = k.awaitStart(r.ID)
 	case r.Op == keeperapi.OpRemove:
 		answer, err = k.awaitRemoval(r.ID)
 	case r.Op == keeperapi.OpUsage:

@@ -23,15 +23,18 @@ type process struct {
 	in   *container
 	spec *specs.Process
 
-	// started is closed after startErr is set, or when the stand-in has gone.
-	started  chan struct{}
-	startErr error
-	once     sync.Once
+	// started is closed after the next two are set, or when the stand-in has gone.
+	started   chan struct{}
+	confirmed bool
+	startErr  error
+	once      sync.Once
 }
 
 func (p *process) isCommand() bool { return p.id != p.in.id }
 
-func (p *process) markStarted(err error) { p.once.Do(func() { p.startErr = err; close(p.started) }) }
+func (p *process) markStarted(confirmed bool, err error) {
+	p.once.Do(func() { p.confirmed, p.startErr = confirmed, err; close(p.started) })
+}
 
 type container struct {
 	keeperapi.Container
@@ -135,7 +138,7 @@ func (k *keeper) runCommand(conn keeperapi.Conn, r keeperapi.Request, file *os.F
 
 // attend serves a stand-in until its process has ended.
 func (k *keeper) attend(conn keeperapi.Conn, p *process) {
-	defer p.markStarted(nil)
+	defer p.markStarted(false, nil)
 	var r keeperapi.Request
 	stdio, err := conn.Get(&r)
 	if err != nil || r.Op != keeperapi.OpRun || len(stdio) != 3 {
@@ -144,7 +147,7 @@ func (k *keeper) attend(conn keeperapi.Conn, p *process) {
 	}
 	signals, gone := make(chan unix.Signal, 16), make(chan struct{})
 	go func() {
-		defer p.markStarted(nil)
+		defer p.markStarted(false, nil)
 		defer close(gone)
 		for {
 			var r keeperapi.Request
@@ -159,7 +162,7 @@ func (k *keeper) attend(conn keeperapi.Conn, p *process) {
 		}
 	}()
 	run, err := k.kernel.start(p, [3]*os.File(stdio))
-	if p.markStarted(err); err != nil {
+	if p.markStarted(err == nil && run.confirmed(), err); err != nil {
 		reply(conn, keeperapi.Reply{Code: runtimespec.StartErrorCode}, nil)
 		return
 	}
@@ -179,15 +182,15 @@ func (k *keeper) attend(conn keeperapi.Conn, p *process) {
 	}
 }
 
-func (k *keeper) awaitStart(id string) error {
+func (k *keeper) awaitStart(id string) (ended bool, err error) {
 	k.mu.Lock()
 	p := k.processes[id]
 	k.mu.Unlock()
 	if p == nil {
-		return nil // it has run
+		return true, nil
 	}
 	<-p.started
-	return p.startErr
+	return !p.confirmed && p.startErr == nil, p.startErr
 }
 
 // awaitRemoval serves [keeperapi.OpRemove].

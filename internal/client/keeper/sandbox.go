@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
@@ -32,10 +32,12 @@ import (
 // they do with containerd.
 type sandbox struct {
 	keeperapi.Boot
-	// mu is held while the keeper talks to the first container, or prepares a volume.
-	mu               sync.Mutex
-	toHold, fromHold *os.File
-	callers          callers
+	// mu is held while the keeper prepares a volume.
+	mu      sync.Mutex
+	first   firstContainer
+	callers callers
+	// measuring has at most one call of runsc for each container.
+	measuring singleflight.Group
 }
 
 const (
@@ -65,6 +67,7 @@ func (s *sandbox) held() []podkernel.Volume {
 
 func (s *sandbox) boot() error {
 	const bundle, log, pidFile = "/hold", "/hold/log", "/hold/pid"
+	defer loseAfter(bootLimit, "booted")()
 	s.callers = openCallers(s.Callers)
 	if err := enterRoot(s.Runsc, s.Runtime); err != nil {
 		return err
@@ -79,7 +82,7 @@ func (s *sandbox) boot() error {
 	}
 	in, toHold, inErr := os.Pipe()
 	fromHold, out, outErr := os.Pipe()
-	s.toHold, s.fromHold = toHold, fromHold
+	s.first.to, s.first.from = toHold, fromHold
 	defer closeAll(in, out)
 	if err := errors.Join(inErr, outErr, s.showMemory(), os.MkdirAll(bundle+"/root", 0o755),
 		writeJSON(bundle+"/config.json", s.holdSpec(bundle+"/root", network))); err != nil {
@@ -104,6 +107,7 @@ func (s *sandbox) boot() error {
 			state, _ := process.Wait() // without a state, it has also ended
 			lose("gVisor has ended: " + state.String())
 		}()
+		go s.first.watch()
 	}
 	return err
 }
@@ -221,30 +225,25 @@ func (s *sandbox) hold(m *specs.Mount, name string) error {
 // runsc has deleted the container at its end.
 func (*sandbox) remove(*container) (oomKilled bool, err error) { return false, nil }
 
-func (s *sandbox) linger() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, err := s.toHold.Write([]byte{'\n'})
-	if err == nil {
-		_, err = io.ReadFull(s.fromHold, make([]byte, 1))
-	}
-	return err
-}
+func (s *sandbox) linger() error { return s.first.ask(standin.Linger) }
 
 func (s *sandbox) usage(id string) (podkernel.Usage, error) {
-	out, err := s.callers.adopt(s.runsc(os.DevNull, "events", "--stats", id)).Output()
+	out, err, _ := s.measuring.Do(id, func() (any, error) { return s.call("events", "--stats", id) })
 	var event struct {
 		Data struct {
 			CPU    struct{ Usage struct{ Total uint64 } }
 			Memory struct{ Usage struct{ Usage uint64 } }
 		}
 	}
-	err = cmp.Or(err, json.Unmarshal(out, &event))
+	err = cmp.Or(err, json.Unmarshal(out.([]byte), &event))
 	memory := event.Data.Memory.Usage.Usage
 	return podkernel.Usage{CPU: event.Data.CPU.Usage.Total, Memory: memory, WorkingSet: memory}, err
 }
 
 func (s *sandbox) dial(port int) (conn *os.File, halfCloses bool, err error) {
+	if err := s.first.ping(); err != nil {
+		return nil, false, err
+	}
 	dir, err := os.MkdirTemp("/tmp", "forward")
 	if err != nil {
 		return nil, false, err

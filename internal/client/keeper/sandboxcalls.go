@@ -1,10 +1,30 @@
 package keeper
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
+	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 )
+
+// call runs a short command of runsc, and returns its output.
+func (s *sandbox) call(args ...string) ([]byte, error) {
+	if err := s.first.ping(); err != nil {
+		return nil, err
+	}
+	var out bytes.Buffer
+	cmd := s.callers.adopt(s.runsc(os.DevNull, args...))
+	cmd.Stdout = &out
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	defer time.AfterFunc(gvisor.Timeout, func() { _ = cmd.Process.Kill() }).Stop() // fails if it has just ended
+	err := cmd.Wait()
+	return out.Bytes(), err
+}
 
 // callers are the files cgroup.procs of the runtime that has started the keeper. A call of runsc takes megabytes and a
 // tenth of a second before it asks gVisor. That is not the pod's work, so it runs there, as runc does for other pods.

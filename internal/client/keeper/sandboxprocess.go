@@ -61,7 +61,7 @@ func (s *sandbox) start(own *process, stdio [3]*os.File) (_ running, err error) 
 	if p.isCommand() {
 		s.callers.adopt(p.runsc)
 	}
-	if err = errors.Join(err, pipeErr); err == nil {
+	if err = errors.Join(err, pipeErr, s.first.ping()); err == nil {
 		err = p.runsc.Start()
 	}
 	if sign.Close(); err != nil {
@@ -93,18 +93,21 @@ func (p *sandboxProcess) joinTerminal(console fdsock.Socket, stdio [3]*os.File) 
 	}
 }
 
+// gVisor loads the program before it reports the start.
+func (*sandboxProcess) confirmed() bool { return true }
+
 // signal ignores errors, because the process can have ended.
 func (p *sandboxProcess) signal(s unix.Signal) {
-	ctx, cancel := context.WithTimeout(context.Background(), gvisor.Timeout)
-	defer cancel()
 	switch {
 	case p.terminal != nil && s == unix.SIGWINCH:
 		p.terminal.resize()
 	case !p.isCommand():
-		_ = p.sandbox.callers.adopt(p.sandbox.runsc(os.DevNull, "kill", p.id, strconv.Itoa(int(s)))).Run()
+		_, _ = p.sandbox.call("kill", p.id, strconv.Itoa(int(s)))
 	case p.spec.Terminal && s != unix.SIGKILL:
 		_ = p.runsc.Process.Signal(s)
-	default:
+	case p.sandbox.first.ping() == nil:
+		ctx, cancel := context.WithTimeout(context.Background(), gvisor.Timeout)
+		defer cancel()
 		_ = p.sandbox.container(p.in.id).Signal(ctx, p.id, s)
 	}
 }

@@ -134,7 +134,7 @@ func (v *vm) dial(port int) (conn *os.File, halfCloses bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	late := time.AfterFunc(answerLimit, cancel)
 	defer late.Stop()
-	_, err = v.begin(ctx, guestapi.Request{Op: guestapi.OpDial, Port: port}, guestconn.Streams{In: own, Out: own},
+	_, _, err = v.begin(ctx, guestapi.Request{Op: guestapi.OpDial, Port: port}, guestconn.Streams{In: own, Out: own},
 		func() { cancel(); own.Close() })
 	if err != nil {
 		return nil, false, errors.Join(err, other.Close())
@@ -145,7 +145,7 @@ func (v *vm) dial(port int) (conn *os.File, halfCloses bool, err error) {
 // afterSign passes on the output of a request, except for its first byte.
 type afterSign struct {
 	out  io.Writer
-	sign chan struct{}
+	sign chan byte
 	seen bool
 }
 
@@ -153,7 +153,7 @@ func (w *afterSign) Write(p []byte) (int, error) {
 	data := p
 	if !w.seen && len(p) > 0 {
 		w.seen, data = true, p[1:]
-		close(w.sign)
+		w.sign <- p[0]
 	}
 	_, err := w.out.Write(data)
 	return len(p), err
@@ -161,8 +161,10 @@ func (w *afterSign) Write(p []byte) (int, error) {
 
 // begin makes a request whose first byte of output says that it has begun, and waits for that. The channel gets the exit
 // code. finish is called at the end, in any case.
-func (v *vm) begin(ctx context.Context, r guestapi.Request, s guestconn.Streams, finish func()) (<-chan int, error) {
-	out := &afterSign{out: s.Out, sign: make(chan struct{})}
+func (v *vm) begin(
+	ctx context.Context, r guestapi.Request, s guestconn.Streams, finish func(),
+) (sign byte, _ <-chan int, _ error) {
+	out := &afterSign{out: s.Out, sign: make(chan byte, 1)}
 	s.Out = out
 	exit, refused := make(chan int, 1), make(chan error, 1)
 	go func() {
@@ -180,10 +182,10 @@ func (v *vm) begin(ctx context.Context, r guestapi.Request, s guestconn.Streams,
 		}
 	}()
 	select {
-	case <-out.sign:
-		return exit, nil
+	case sign := <-out.sign:
+		return sign, exit, nil
 	case err := <-refused:
-		return nil, err
+		return 0, nil, err
 	}
 }
 
@@ -191,6 +193,7 @@ func (v *vm) begin(ctx context.Context, r guestapi.Request, s guestconn.Streams,
 type vmProcess struct {
 	vm   *vm
 	id   string
+	sign byte
 	exit <-chan int
 	// terminal is that of the stand-in, or nil.
 	terminal *os.File
@@ -229,9 +232,11 @@ func (v *vm) start(own *process, stdio [3]*os.File) (_ running, err error) {
 		p.signal(unix.SIGWINCH)
 	}
 	streams := guestconn.Streams{In: stdio[0], Out: lossy{stdio[1]}, Err: lossy{stdio[2]}, Sizes: p.sizes}
-	p.exit, err = v.begin(context.Background(), r, streams, func() { closeAll(stdio[:]...) })
+	p.sign, p.exit, err = v.begin(context.Background(), r, streams, func() { closeAll(stdio[:]...) })
 	return p, err
 }
+
+func (p *vmProcess) confirmed() bool { return p.sign == guestapi.SignRuns }
 
 func (p *vmProcess) signal(s unix.Signal) {
 	if p.terminal == nil || s != unix.SIGWINCH {

@@ -62,6 +62,8 @@ type Reply struct {
 	Error   string `json:"error,omitempty"`
 	// Booting is true if OpCreate has done nothing, because the kernel is not ready yet.
 	Booting bool `json:"booting,omitempty"`
+	// Ended is true if the process of OpStarted has ended before its program was seen to run.
+	Ended bool `json:"ended,omitempty"`
 	// Code is the exit code for OpRun.
 	Code int `json:"code,omitempty"`
 	// OOMKilled and Empty are for OpRemove. Empty is true if the kernel has no other container.

@@ -43,15 +43,19 @@ func Run() int {
 	return end.Code
 }
 
-// Hold is the first process in gVisor, which lives as long as this one. For each byte of input, it waits until the
-// pod's data is sent, and then writes a byte.
+// The requests for [Hold]. Linger waits until the pod's data is sent.
+const Ping, Linger = 'p', '\n'
+
+// Hold is the first process in gVisor, which lives as long as this one. It answers each byte of input with a byte.
 func Hold() int {
 	signal.Ignore() // this also reaps the orphans of containers that share their processes
 	for b := make([]byte, 1); ; {
 		if _, err := io.ReadFull(os.Stdin, b); err != nil {
 			return 1
 		}
-		podkernel.AwaitSent()
+		if b[0] == Linger {
+			podkernel.AwaitSent()
+		}
 		if _, err := os.Stdout.Write(b); err != nil {
 			return 1
 		}

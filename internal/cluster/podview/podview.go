@@ -148,7 +148,7 @@ func (v View) Facts() translate.Facts {
 		if cmp.Or(r.ImageName, k.status.Image) != k.status.Image {
 			f.Images[k.Task] = cmp.Or(r.Image, r.DockerImage)
 		}
-		f.Starting[k.Task], f.Backoff[k.Task] = r.Running() && r.Starting, podtime.Backoff(r.Crashes)
+		f.Starting[k.Task], f.Backoff[k.Task] = r.Running() && r.Starting || r.Unconfirmed, podtime.Backoff(r.Crashes)
 		c := translate.WithVMStartupProbe(k.in.Pod, k.Spec)
 		if translate.ProbeRuns(c.StartupProbe, k.in.Driver) || translate.ProbeRuns(c.ReadinessProbe, k.in.Driver) {
 			f.Probes[k.Task] = translate.ProbeState{Started: r.Running() && r.Passed, Ready: r.Running() && r.Ready}

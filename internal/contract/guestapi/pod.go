@@ -4,12 +4,15 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 
+// SignRuns says that a process has started, and SignEnded that it has ended before its program was seen to run.
+const SignRuns, SignEnded = '\n', 'e'
+
 // These requests are only for the VM of an ordinary pod, in which the guest program is the first process. Its keeper
 // boots it with the program of its own release, so they need no version.
 const (
 	// OpPrepare applies [Request.Machine]. It comes first.
 	OpPrepare Op = "prepare"
-	// OpRun runs [Request.Process] with runc. The first byte of the output says that it has started.
+	// OpRun runs [Request.Process] with runc. The first byte of the output is [SignRuns] or [SignEnded].
 	OpRun Op = "run"
 	// OpKill sends [Request.Signal] to a container, or to the process group of a command.
 	OpKill Op = "kill"

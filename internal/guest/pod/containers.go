@@ -3,6 +3,7 @@ package pod
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
@@ -75,13 +77,17 @@ func (g *guest) run(call server.Call, r guestapi.Request) (uint8, error) {
 			return nil, nil, err
 		}
 		process, _ := os.FindProcess(pid) // never fails on Linux. As an orphan of runc, it is our child
+		sign := byte(guestapi.SignRuns)
 		if p.Container != "" {
 			g.running.Store(r.ID, func(s syscall.Signal) error { return syscall.Kill(-pid, s) })
 		} else {
 			g.running.Store(r.ID, func(s syscall.Signal) error { return process.Signal(s) })
-			_ = offerPIDs(r.ID, pid) // whoever needs the link reports that it is missing
+			_ = offerPIDs(r.ID, pid)                        // whoever needs the link reports that it is missing
+			if procstart.Await(pid, math.MaxInt64) != nil { // the runtime has the limit
+				sign = guestapi.SignEnded
+			}
 		}
-		_, _ = call.Write([]byte{'\n'}) // if nobody waits, the process gets the signal of the request
+		_, _ = call.Write([]byte{sign}) // if nobody waits, the process gets the signal of the request
 		return process, terminal, nil
 	})
 }
