@@ -69,8 +69,8 @@ func exitReason(t *corev1.ContainerStateTerminated, oomKilled bool) string {
 		return "OOMKilled"
 	case t.ExitCode == 0:
 		return reasonCompleted
-	case t.ExitCode == runtimespec.StartErrorCode && strings.HasPrefix(t.Message, runtimespec.StartError):
-		return reasonStartError
+	case (t.ExitCode == runtimespec.StartErrorCode || t.ExitCode == 137) && strings.HasPrefix(t.Message, runtimespec.StartError):
+		return reasonStartError // a start that takes too long is killed
 	}
 	return reasonError
 }

@@ -97,6 +97,8 @@ func TestStatusFromRecord(t *testing.T) {
 			want: "Pending,  #0: ContainerCreating; -"},
 		"a failed restart": {seen: true, run: unconfirmed(history(1, stillRuns)), nomad: task("running"),
 			want: "Running, web/1 #1: ContainerCreating; Error 1 web"},
+		"a start was killed": {never: true, nomad: task("dead", exit(137, 5)), want: "Failed, web #0: StartError 137 web; -",
+			run: withEnd(unconfirmed(history(137)), func(e *podruns.End) { e.Message = runtimespec.StartError + "late" })},
 		"a failed start has ended": {never: true, run: unconfirmed(history(128)), nomad: task("dead", exit(128, 5)),
 			want: "Failed, web #0: Error 128 web; -"},
 		"Nomad has missed it, too": {run: history(noCode), nomad: task("running", exit(sleeper, 11)),
