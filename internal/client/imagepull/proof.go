@@ -30,8 +30,9 @@ func (p *Puller) confirm(ctx context.Context, key, name, auth string) error {
 	return err
 }
 
-// mayBePrivate reports whether the result of the pull with a key may be in Docker because of another pod's login.
-func (r *record) mayBePrivate(key, id string, names []string) bool {
+// mayBePrivate reports whether the result of the pull with a key may be in Docker because of another pod's login. The
+// image's names prove nothing: Docker stores an image before it names it, and a pull by digest can name it first.
+func (r *record) mayBePrivate(key, id string, _ []string) bool {
 	own, from := r.Pulls[key], r.Images[id]
 	if from[own.Repository].Open {
 		return false
@@ -43,7 +44,7 @@ func (r *record) mayBePrivate(key, id string, names []string) bool {
 		}
 	}
 	for k, other := range r.Pulls {
-		if k != key && !other.Open && other.mayHaveFetched(id, names) {
+		if k != key && !other.Open && !slices.Contains(other.Before, id) {
 			return true
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/distribution/reference"
 
@@ -82,10 +83,13 @@ func (i intent) mayHaveFetched(id string, names []string) bool {
 		(len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return repository(name) == i.Repository }))
 }
 
+// isTag is false for the only name that a pull by digest gives to an image, whoever has fetched that.
+func isTag(name string) bool { return !strings.Contains(name, "@") }
+
 // adopt adds the images that unfinished pulls may have fetched. Nobody has access to them yet.
 func (r *record) adopt(images localImages) {
 	for id, names := range images {
-		if from := r.Images[id]; !from.certain() && len(names) > 0 && !slices.ContainsFunc(names, from.has) {
+		if from := r.Images[id]; !from.certain() && slices.ContainsFunc(names, isTag) && !slices.ContainsFunc(names, from.has) {
 			delete(r.Images, id) // somebody else has built or loaded it, and has named it since
 		}
 		for _, pull := range r.Pulls {

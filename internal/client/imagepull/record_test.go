@@ -1,6 +1,7 @@
 package imagepull
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
@@ -8,13 +9,14 @@ import (
 
 func TestAccess(t *testing.T) {
 	const repo = "docker.io/library/app"
+	byDigest := "other@sha256:" + strings.Repeat("1", 64)
 	right, none := inputs.Login{Username: "a", Password: "b:c"}, inputs.Login{}
 	r := &record{Images: map[string]sources{}, Pulls: map[string]intent{"": {Repository: repo, Before: []string{"old"}}}}
 	r.adopt(localImages{
 		"old": {"app:0"}, "private": {"app:1"}, "public": {"app:2"}, "interrupted": {"app:3"}, "unnamed": nil,
-		"loaded": {"other:1"}, "built": nil,
+		"loaded": {"other:1"}, "built": nil, "named by another pull": nil,
 	})
-	r.adopt(localImages{"built": {"own:1"}})
+	r.adopt(localImages{"built": {"own:1"}, "named by another pull": {byDigest}})
 	for _, id := range []string{"old", "private", "public"} {
 		r.grant(id, repo, right)
 	}
@@ -35,6 +37,7 @@ func TestAccess(t *testing.T) {
 		{"private", "renamed", none, false},
 		{"private", "app:1", inputs.Login{Username: "a:b", Password: "c"}, false},
 		{"interrupted", "app:3", right, false},
+		{"named by another pull", byDigest, none, false},
 		{"unnamed", "sha256:12", none, false},
 	} {
 		if got := r.allows(c.id, inputs.Image{Name: c.name, Logins: []inputs.Login{c.login}}); got != c.want {
