@@ -258,7 +258,7 @@ func (s *Handovers) pass(ctx context.Context, pods Pods) (again bool) {
 	for client := range byClient {
 		s.holds[client] = cmp.Or(s.holds[client], &hold{})
 	}
-	jobWaits := sync.OnceValue(func() bool { return s.holder.jobWaits(ctx) })
+	waiting := sync.OnceValue(func() []waitingJob { return s.holder.waitingJobs(ctx) })
 	var group errgroup.Group
 	group.SetLimit(4)
 	for id, k := range s.holds {
@@ -266,7 +266,7 @@ func (s *Handovers) pass(ctx context.Context, pods Pods) (again bool) {
 			client, _ := s.fleet.Client(id)
 			var open []handover
 			for _, h := range byClient[id] {
-				contested := h.contested || jobWaits() || !s.holder.fitsTwice(ctx, client, h)
+				contested := h.contested || anyFits(waiting(), client) || !s.holder.fitsTwice(ctx, client, h)
 				s.locked(func() {
 					if !contested {
 						s.all = slices.DeleteFunc(s.all, func(other *handover) bool { return other == h })

@@ -80,22 +80,6 @@ func (r holder) job(c nomadclients.ClientInfo, n *translate.NodeProfile, diskMB 
 	return job
 }
 
-// jobWaits reports whether a Nomad job waits for room, as far as the token can see. If in doubt, one does.
-func (r holder) jobWaits(ctx context.Context) bool {
-	list, _, err := r.nomad.Evaluations().List((&api.QueryOptions{
-		Namespace: api.AllNamespacesNamespace, Params: map[string]string{"status": api.EvalStatusBlocked},
-	}).WithContext(ctx))
-	for _, e := range list {
-		for _, failure := range e.FailedTGAllocs {
-			if _, _, ofPod := translate.Owner(r.cluster, e.JobID); !ofPod && !nomadclients.IsHold(e.JobID) &&
-				failure.NodesExhausted > 0 {
-				return true
-			}
-		}
-	}
-	return err != nil
-}
-
 // fitsTwice reports whether a client has room for a successor beside its predecessor.
 func (r holder) fitsTwice(ctx context.Context, c nomadclients.ClientInfo, h *handover) bool {
 	need := h.like.need(&h.node)

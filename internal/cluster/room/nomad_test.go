@@ -267,13 +267,16 @@ func TestHoldLetsOnlyTheHeirIn(t *testing.T) {
 	p := sized("db", 1000, 0)
 	old, small := l.submit(l.jobOf(p)), l.submit(l.other("small", 1, 10))
 	l.submit(l.other("filler", 1, 990))
-	if r.jobWaits(t.Context()) {
+	if anyFits(r.waitingJobs(t.Context()), l.client) {
 		t.Error("no job waits yet")
 	}
 	waiting := l.other("waiting", 1, 900)
 	waiting.Priority = new(90)
-	if l.submit(waiting); !r.jobWaits(t.Context()) {
-		t.Error("a job waits")
+	l.submit(waiting)
+	jobs, otherPool, otherDatacenter := r.waitingJobs(t.Context()), l.client, l.client
+	otherPool.Pool, otherDatacenter.Datacenter = "other", "other"
+	if !anyFits(jobs, l.client) || anyFits(jobs, otherPool) || anyFits(jobs, otherDatacenter) {
+		t.Errorf("got %+v, want a job that waits only in the client's pool and datacenter", jobs)
 	}
 	growth := translate.GrowthJob(p.Pod, l.client.ID, podsize.Reservation{}, translate.Inputs{Cluster: "c", Node: l.profile})
 	growth = jobOn(l.client.ID, *growth.ID, "default", "default", smallTask(translate.DriverMock, jobsize.Size{}),
