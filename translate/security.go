@@ -243,12 +243,13 @@ func (b *builder) unconfined(field string) bool {
 	return true
 }
 
-// safeSysctls are Kubernetes' safe sysctls (pkg/kubelet/sysctl/safe_sysctls.go).
+// safeSysctls are Kubernetes' safe sysctls (pkg/kubelet/sysctl/safe_sysctls.go). A kubelet omits those that its kernel
+// is too old for. Each kernel that we support has them all.
 var safeSysctls = []string{
 	"kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.tcp_syncookies", "net.ipv4.ping_group_range",
 	"net.ipv4.ip_unprivileged_port_start", "net.ipv4.ip_local_reserved_ports", "net.ipv4.tcp_keepalive_time",
 	"net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes", "net.ipv4.tcp_rmem",
-	"net.ipv4.tcp_wmem",
+	"net.ipv4.tcp_wmem", "net.ipv4.tcp_slow_start_after_idle", "net.ipv4.tcp_notsent_lowat",
 }
 
 // sharesPID reports whether the containers join the PID namespace of the pod's sandbox.

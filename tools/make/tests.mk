@@ -65,7 +65,11 @@ NOT_RACE = $(shell grep -rl --include='*_test.go' '^//go:build !race' ./internal
 	AREA=$(AREA) tools/test/area.sh)
 .PHONY: test-unit unit-plain unit-race compile-race
 test-unit: unit-plain unit-race ## Run all unit tests, also those that need third-party programs (as root)
-unit-plain unit-race: programs network-programs packages bin/runsc bin/helm
+unit-plain unit-race: programs network-programs packages bin/runsc bin/helm kubernetes-source
+# A test compares a rule that we copy with the source of the newest Kubernetes.
+.PHONY: kubernetes-source
+kubernetes-source:
+	@$(GO) -C tools/kubernetes mod download k8s.io/kubernetes
 # Each package has its own /run/nomad-kubelet, because a real agent mounts a file system there.
 UNIT_TEST = $(TEST) -p 3 -exec $(CURDIR)/tools/test/apart.sh
 unit-plain:
