@@ -134,7 +134,8 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 
-// PortForward implements [portforward.PortForwarder]. It forwards one connection.
+// PortForward implements [portforward.PortForwarder]. It forwards one connection. If the pod does not accept that,
+// the error ends kubectl, as on a kubelet. This is also how kubectl learns that the pod is gone.
 func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
 	release, err := s.shares().streams.take(tenant.Of(s.ctx))
 	if err != nil {
@@ -147,19 +148,5 @@ func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream
 	}
 	defer conn.Close()
 	defer context.AfterFunc(s.ctx, func() { _ = conn.Close() })()
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		_, _ = io.Copy(conn, stream) // only an error of the copy from conn is returned
-		_ = conn.CloseWrite()
-	}()
-	if _, err := io.Copy(stream, conn); err != nil {
-		return err
-	}
-	select {
-	case <-sent:
-	case <-time.After(drainTimeout):
-	case <-s.ctx.Done():
-	}
-	return nil
+	return forward(s.ctx, stream, conn)
 }
