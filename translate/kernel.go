@@ -151,7 +151,9 @@ func (b *builder) kernelSecurity(c *container) {
 	for _, added := range caps.Add {
 		switch name := capability(added); {
 		case slices.Contains(defaultCapabilities, name):
-			forDocker = append(forDocker, added)
+			if forDocker = append(forDocker, added); name == podkernel.NetRaw && b.sandboxed() {
+				b.rawSockets(c, caps.Drop)
+			}
 		case name != "ALL" && !slices.Contains(podkernel.Capabilities, name):
 			b.reject(field+"capabilities.add", "Linux has no capability %s: remove it", name)
 		case name == ptrace && b.debugs(c) && !b.kernelRights() && !b.hostAllows(name):
@@ -164,6 +166,7 @@ func (b *builder) kernelSecurity(c *container) {
 	// Docker's filter fits only the capabilities that Docker knows of.
 	c.rights.Seccomp = b.inVM() && seccomp.Type == corev1.SeccompProfileTypeRuntimeDefault &&
 		!c.rights.Privileged && len(c.rights.Capabilities) == 0
+	b.explainRights(c)
 }
 
 // notDropped returns the capabilities that an added name means. As with containerd, a drop of the same name wins.

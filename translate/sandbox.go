@@ -58,7 +58,7 @@ func (b *builder) checkSandbox() {
 	}
 	pod := ptr.Deref(spec.SecurityContext, corev1.PodSecurityContext{})
 	for _, ctl := range pod.Sysctls {
-		b.notInSandbox(b.sandboxed(), "spec.securityContext.sysctls["+ctl.Name+"]")
+		b.onlyInVMPod(true, "spec.securityContext.sysctls["+ctl.Name+"]")
 	}
 	for _, c := range b.containers() {
 		b.checkSandboxed(c, &pod)
@@ -67,7 +67,7 @@ func (b *builder) checkSandbox() {
 
 func (b *builder) checkSandboxed(c *container, pod *corev1.PodSecurityContext) {
 	own, field := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}), c.path+".securityContext."
-	b.notInSandbox(isTrue(own.Privileged) && b.sandboxed(), field+"privileged")
+	b.onlyInVMPod(isTrue(own.Privileged), field+"privileged")
 	// The pod's kernel does not apply profiles and labels of the client.
 	seccomp := firstNonZero(own.SeccompProfile, pod.SeccompProfile)
 	apparmor := firstNonZero(own.AppArmorProfile, pod.AppArmorProfile)
@@ -121,7 +121,18 @@ func firstNonZero[T comparable](own, pod *T) T {
 // virtual node would help.
 func (b *builder) notInSandbox(set bool, field string) {
 	if set {
-		b.rejections = slices.DeleteFunc(b.rejections, func(r Rejection) bool { return r.Field == field })
-		b.reject(field, "is not allowed in %s: remove it", b.kernelKind())
+		b.rejectInstead(field, "is not allowed in "+b.kernelKind()+": remove it")
 	}
+}
+
+// onlyInVMPod is [builder.notInSandbox] for a field that only gVisor cannot apply.
+func (b *builder) onlyInVMPod(set bool, field string) {
+	if set && b.sandboxed() {
+		b.rejectInstead(field, "is not allowed in a sandbox: remove it, or "+useVMPod)
+	}
+}
+
+func (b *builder) rejectInstead(field, reason string) {
+	b.rejections = slices.DeleteFunc(b.rejections, func(r Rejection) bool { return r.Field == field })
+	b.reject(field, "%s", reason)
 }

@@ -19,9 +19,18 @@ func grant(p *specs.Process, r podkernel.Rights) {
 	}
 	for _, name := range podkernel.Capabilities {
 		for _, set := range sets {
-			if (r.Privileged || slices.Contains(r.Capabilities, name)) && !slices.Contains(*set, "CAP_"+name) {
+			if r.Has(name) && !slices.Contains(*set, "CAP_"+name) {
 				*set = append(*set, "CAP_"+name)
 			}
 		}
 	}
+}
+
+// runscFlags returns what gVisor needs to give a process its rights. The flag holds only for the process of that call.
+// Without it, runsc removes NET_RAW. The other containers must not have that: in gVisor, it also changes the firewall.
+func runscFlags(r podkernel.Rights) []string {
+	if r.Has(podkernel.NetRaw) {
+		return []string{"--net-raw"}
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -56,7 +57,7 @@ func (s *sandbox) start(own *process, stdio [3]*os.File) (_ running, err error) 
 	}
 	started, sign, pipeErr := os.Pipe()
 	defer closeAll(console.File, started)
-	p.runsc = s.runsc(p.file(".log"), append(args, p.in.id)...)
+	p.runsc = s.runsc(p.file(".log"), slices.Concat(runscFlags(p.in.Rights), args, []string{p.in.id})...)
 	p.runsc.Stdin, p.runsc.Stdout, p.runsc.Stderr, p.runsc.ExtraFiles = stdio[0], stdio[1], stdio[2], []*os.File{sign}
 	if p.isCommand() {
 		s.callers.adopt(p.runsc)

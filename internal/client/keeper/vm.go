@@ -47,7 +47,7 @@ func (v *vm) do(ctx context.Context, r guestapi.Request, s guestconn.Streams) (c
 func (v *vm) create(c *container) (err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	p := &guestapi.Process{SubPaths: map[string]guestapi.SubPath{}}
+	p := &guestapi.Process{SubPaths: map[string]guestapi.SubPath{}, Firewall: c.Rights.Has(podkernel.NetAdmin)}
 	v.created.Store(c.id, p)
 	own := func(name string) string {
 		at, failed := export(filepath.Join(c.dir(), name), c.id+"-"+name)

@@ -7,7 +7,7 @@ import "strconv"
 type Version int
 
 // Current is the version of this agent. A new feature raises it, unless it has been raised since the last release.
-const Current = 7
+const Current = 8
 
 // A Feature is the first version that can do something.
 type Feature int
@@ -40,6 +40,9 @@ const (
 	KeptAddress = 7 // gives a guest the address that its VM keeps
 	PodKernels  = 7 // has the keeper
 	Namespaces  = 7 // jobs of layout 3
+
+	// The sixth release
+	KernelFirewall = 8 // iptables-legacy works in a sandbox and in a VM pod
 )
 
 // Parse reads the value in a client's metadata.

@@ -70,6 +70,8 @@ type Process struct {
 	Shared  []string `json:"shared,omitempty"`
 	// SubPaths are mounted in the directory of the process, by name.
 	SubPaths map[string]SubPath `json:"subPaths,omitempty"`
+	// Firewall is true if the container may change the pod's firewall.
+	Firewall bool `json:"firewall,omitempty"`
 }
 
 // SubPath is a part of a volume. No link leads out of it.

@@ -50,7 +50,7 @@ var SharedMemory = Volume{Name: "Shm", Options: "mode=1777,size=67108864"}
 
 // Rights are what a container may do to its pod's kernel, beyond the defaults of Docker.
 type Rights struct {
-	// Capabilities are among [Capabilities].
+	// Capabilities are among [Capabilities]. Docker's default NET_RAW works in gVisor only if it is here.
 	Capabilities []string `json:"capabilities,omitempty"`
 	Privileged   bool     `json:"privileged,omitempty"`
 	// Seccomp is true if a container in a VM gets Docker's filter.

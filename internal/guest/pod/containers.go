@@ -70,6 +70,9 @@ func (g *guest) run(call server.Call, r guestapi.Request) (uint8, error) {
 	} else if err := g.mount(r.ID, p); err != nil {
 		return 0, err
 	}
+	if p.Firewall {
+		loadFirewall()
+	}
 	defer g.running.Delete(r.ID)
 	return call.Run(r, func(stdio [3]*os.File) (*os.Process, *os.File, error) {
 		pid, terminal, err := detach(dir, args, stdio, r.Terminal)

@@ -32,6 +32,7 @@ func prepare(m guestapi.Machine) error {
 	}
 	for _, all := range []map[string]string{defaultSysctls, m.Sysctls} {
 		for _, name := range slices.Sorted(maps.Keys(all)) {
+			loadForSysctl(name)
 			file := "/proc/sys/" + strings.NewReplacer(".", "/", "/", ".").Replace(name)
 			if err := os.WriteFile(file, []byte(all[name]), 0); err != nil {
 				return fmt.Errorf("set the sysctl %s: %w", name, errors.Unwrap(err))
