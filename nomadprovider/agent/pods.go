@@ -128,13 +128,10 @@ func dialIn(n *netdial.Namespace) probes.Dial {
 	}
 }
 
-// networkOf returns the network namespace of the pod named in r, or nil if the pod uses the host network.
-func (a *Agent) networkOf(r *http.Request) (*netdial.Namespace, error) {
-	p, err := podOf(r)
-	if err != nil {
-		return nil, err
-	}
-	return a.network(r.Context(), p)
+// checkNetwork fails if a pod has no network.
+func (a *Agent) checkNetwork(ctx context.Context, p pod) error {
+	n, err := a.network(ctx, p)
+	return errors.Join(err, n.Close())
 }
 
 // network returns the network namespace of a pod, or nil if it uses the host network. Probes and port forwarding

@@ -15,7 +15,6 @@ import (
 	utilexec "k8s.io/utils/exec"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/execstream"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/netdial"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/tenant"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -38,10 +37,9 @@ type session struct {
 	ctx context.Context
 	// stdin is true if the caller wants to send input. We need this flag because a websocket always has an input
 	// stream, even if the caller did not ask for one.
-	stdin   bool
-	network *netdial.Namespace
-	// allocation is set for port-forward.
-	allocation string
+	stdin bool
+	// pod is set for port-forward.
+	pod pod
 	// attach is set for attach.
 	attach attachment
 }
@@ -120,16 +118,18 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	network, err := a.networkOf(r)
+	p, err := podOf(r)
+	if err == nil {
+		err = a.checkNetwork(r.Context(), p)
+	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	defer network.Close()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	q := r.URL.Query()
-	s := &session{Agent: a, ctx: ctx, network: network, allocation: q.Get(agentapi.AllocationParam)}
+	s := &session{Agent: a, ctx: ctx, pod: p}
 	portforward.ServePortForward(execstream.OnHangup(w, cancel), r.WithContext(ctx), s, q.Get(agentapi.NameParam),
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
@@ -142,7 +142,13 @@ func (s *session) PortForward(_ context.Context, _, _ string, port int32, stream
 		return err
 	}
 	defer release()
-	conn, err := s.portsOf(s.allocation).Dial(s.ctx, s.network, int(port))
+	// The session must not keep the namespace. After the pod's end, a connection in it would wait for minutes.
+	network, err := s.network(s.ctx, s.pod)
+	if err != nil {
+		return err
+	}
+	conn, err := s.portsOf(s.pod.allocation).Dial(s.ctx, network, int(port))
+	_ = network.Close() // it was only read
 	if err != nil {
 		return err
 	}
