@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/procstart"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 

@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/procstart"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/guest/server"
 )
 
