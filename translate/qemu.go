@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/names"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -229,10 +230,15 @@ func (b *builder) checkVM(c *container) {
 		}
 	}
 	for _, name := range sortedKeys(b.pod.Annotations) {
-		if strings.HasPrefix(name, annotationVM) && !vmAnnotations[name] {
-			b.reject("metadata.annotations["+name+"]", "is unknown: the pages in docs/vms list the annotations for VMs. "+
-				"Live migration and hot-plugged devices are not supported. "+
-				"For the machine type, set config.machine_type in virtualNodes[].runtimes")
+		if known := names.All()[name]; !strings.HasPrefix(name, annotationVM) || known != nil && known.VM {
+			continue
 		}
+		fix := "the pages in docs/vms list the annotations for VMs. " +
+			"Live migration and hot-plugged devices are not supported. " +
+			"For the machine type, set config.machine_type in virtualNodes[].runtimes"
+		if meant := names.Nearest(name, names.Place{Kind: names.Pod, Field: names.Annotations}.String()); meant != nil {
+			fix = "did you mean " + meant.Key + "?"
+		}
+		b.reject("metadata.annotations["+name+"]", "is unknown: %s", fix)
 	}
 }

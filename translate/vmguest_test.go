@@ -121,6 +121,11 @@ func TestVMAnnotations(t *testing.T) {
 		}
 	}
 	pod, in := readCase(t, "testdata/vm-kernel")
+	pod.Annotations[annotationVM+"ssh-key"] = "a"
+	if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), "did you mean "+AnnotationVMSSHKeys+"?") {
+		t.Errorf("a misspelled name: %v", err)
+	}
+	pod, in = readCase(t, "testdata/vm-kernel")
 	pod.Annotations[AnnotationVMReady] = "agent"
 	pod.Spec.Containers[0].StartupProbe = &corev1.Probe{}
 	if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), "combined with a startup probe") {

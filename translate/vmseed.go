@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -71,16 +70,6 @@ const (
 	// AnnotationVMDefinition is the version of the machine. By default, it follows from the root volume and the clients.
 	AnnotationVMDefinition = annotationVM + "definition"
 )
-
-var vmAnnotations = map[string]bool{
-	AnnotationVMUserData: true, AnnotationVMUserDataFrom: true, AnnotationVMNetworkConfig: true,
-	AnnotationVMNetwork: true, AnnotationVMSSHKeys: true,
-	AnnotationVMKernel: true, AnnotationVMInitrd: true, AnnotationVMCmdline: true, AnnotationVMFirmware: true,
-	AnnotationVMReady: true, AnnotationVMCPUTopology: true, AnnotationVMHugePages: true, AnnotationVMPCIDevices: true,
-	AnnotationVMImagePath: true, AnnotationVMRootVolume: true, AnnotationVMOnStop: true, AnnotationVMScreen: true,
-	AnnotationVMFirmwareVars: true, AnnotationVMTPM: true, AnnotationVMCDs: true, AnnotationVMDiskBus: true,
-	AnnotationVMNetworkCard: true, AnnotationVMDefinition: true, vmaddress.Key: true,
-}
 
 // The files of cloud-init's NoCloud data source.
 const (

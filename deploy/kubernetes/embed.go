@@ -23,6 +23,8 @@ var (
 	Burst string
 	//go:embed webhook.yaml
 	Webhook string
+	//go:embed names.yaml
+	Names string
 	//go:embed volumeroles.yaml
 	VolumeRoles string
 )

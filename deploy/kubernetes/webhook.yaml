@@ -197,90 +197,6 @@ spec:
   policyName: nomad-kubelet-namespaces
   validationActions: [Deny]
 ---
-# Warns about our labels and annotations without their prefix, and refuses nothing. The webhook would see neither
-# workloads nor unlabelled namespaces. Package internal/cluster/unprefixed has the same rules.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: nomad-kubelet-prefixes
-  labels:
-    app.kubernetes.io/name: nomad-kubelet
-spec:
-  failurePolicy: Ignore
-  matchConstraints:
-    resourceRules:
-      - apiGroups: [""]
-        apiVersions: [v1]
-        operations: [CREATE, UPDATE]
-        resources: [pods, replicationcontrollers, persistentvolumeclaims, namespaces, services]
-      - apiGroups: [apps]
-        apiVersions: [v1]
-        operations: [CREATE, UPDATE]
-        resources: [deployments, replicasets, statefulsets, daemonsets]
-      - {apiGroups: [batch], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [jobs, cronjobs]}
-    namespaceSelector:
-      matchExpressions:
-        - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, nomad-kubelet-burst]}
-  variables:
-    - name: ourAnnotations
-      expression: >-
-        {"Namespace": ["consul-export", "consul-import"],
-        "Pod": ["affinities", "constraints", "image-checksum", "sandbox-network", "vm-address", "vm-cds", "vm-cmdline",
-        "vm-cpu-topology", "vm-definition", "vm-disk-bus", "vm-firmware", "vm-firmware-vars", "vm-hugepages",
-        "vm-image-path", "vm-initrd", "vm-kernel", "vm-network", "vm-network-card", "vm-network-config", "vm-on-stop",
-        "vm-pci-devices", "vm-ready", "vm-root-volume", "vm-screen", "vm-ssh-keys", "vm-tpm", "vm-user-data",
-        "vm-user-data-from"],
-        "Service": ["consul-export", "consul-import", "consul-port", "consul-service", "consul-tag",
-        "nomad-import", "nomad-port", "nomad-tag"]}
-    - name: ourLabels
-      expression: >-
-        {"Namespace": ["network-policies=ignore", "run=always", "run=never", "run=sandbox"],
-        "PersistentVolumeClaim": ["run=never"], "Pod": ["burst=never", "run=never"]}
-    # A workload counts as its pod template.
-    - name: kind
-      expression: 'request.kind.kind in ["Namespace", "PersistentVolumeClaim", "Service"] ? request.kind.kind : "Pod"'
-    - name: subject
-      expression: >-
-        request.kind.kind == variables.kind ? dyn(object) :
-        request.kind.kind == "CronJob" ? dyn(object).spec.jobTemplate.spec.template : dyn(object).spec.template
-    - {name: labels, expression: 'dyn(variables.subject).?metadata.?labels.orValue({})'}
-    - {name: annotations, expression: 'dyn(variables.subject).?metadata.?annotations.orValue({})'}
-    - name: claimLabels
-      expression: >-
-        dyn(object).?spec.?volumeClaimTemplates.orValue([]).map(c, c.?metadata.?labels.orValue({})) +
-        dyn(variables.subject).?spec.?volumes.orValue([]).map(v,
-        v.?ephemeral.?volumeClaimTemplate.?metadata.?labels.orValue({}))
-    # k is the key as it is written, and n is its name without a misspelled prefix.
-    - name: found
-      expression: >-
-        dyn(variables.annotations).filter(k, [k.startsWith("nomad") ? k.find("[^/]*$") : k].exists(n,
-        n in variables.ourAnnotations[?variables.kind].orValue([]) &&
-        !("nomad-kubelet.io/" + n in variables.annotations))).map(k, "annotation " + k) +
-
-        dyn(variables.labels).filter(k, [k.startsWith("nomad") ? k.find("[^/]*$") : k].exists(n,
-        (n + "=" + variables.labels[k] in variables.ourLabels[?variables.kind].orValue([]) ||
-        variables.kind == "Namespace" && n in ["node", "site"] &&
-        ["run", "nomad-kubelet.io/run"].exists(r, variables.labels[?r].orValue("") in ["always", "sandbox"])) &&
-        !(request.kind.kind == "Pod" && n == "run" && variables.labels[k] == object.metadata.name) &&
-        !("nomad-kubelet.io/" + n in variables.labels))).map(k, "label " + k) +
-
-        (variables.claimLabels.exists(l, !("nomad-kubelet.io/run" in l) &&
-        l.exists(k, k.matches("^(nomad.*/)?run$") && l[k] == "never")) ? ["claim template's label run"] : [])
-  validations:
-    - expression: size(variables.found) == 0
-      messageExpression: >-
-        variables.found.map(f, "the " + f + " has no effect: write nomad-kubelet.io/" + f.find("[^/ ]*$")).join("; ")
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: nomad-kubelet-prefixes
-  labels:
-    app.kubernetes.io/name: nomad-kubelet
-spec:
-  policyName: nomad-kubelet-prefixes
-  validationActions: [Warn]
----
 # The rest of this file is for the service account.
 #
 # With other rules or selectors, the webhook could read and change all objects of the cluster.
@@ -338,7 +254,7 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [nomad-kubelet]
     verbs: [list, watch, update]
-  # Read the labels of a pod's namespace, and warn about labels without their prefix.
+  # Read the labels of a pod's namespace, and warn about its labels that have no effect.
   - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
   # Refuse the pods that a policy of Cilium or Calico selects.
   - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}

@@ -15,7 +15,7 @@ func webhookPermissions() []permission {
 		{group: "admissionregistration.k8s.io", resource: "mutatingwebhookconfigurations", name: offload.Configuration,
 			verbs: []string{"list", "watch", "update"}, breaks: noLabel, vital: true, perSite: true},
 		{resource: "namespaces", verbs: []string{"get"}, breaks: noLabel, vital: true},
-		{resource: "namespaces", verbs: []string{"list", "watch"}, breaks: "a label without its prefix gets no event"},
+		{resource: "namespaces", verbs: []string{"list", "watch"}, breaks: "a label without effect gets no event"},
 	}
 	for _, p := range burstPermissions {
 		if p.breaks == noPolicy {

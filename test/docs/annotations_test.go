@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/names"
 )
 
 var keyOfOurs = regexp.MustCompile(`([a-z][a-z.-]*\.)?nomad-kubelet\.io/([\w-]*)`)
@@ -74,6 +76,9 @@ func keysOfProduct(root fs.FS) (map[string]string, error) {
 		if d.IsDir() && (name[0] == '.' || slices.Contains([]string{"bin", "dist", "test", "testdata", "testing", "tools"}, d.Name())) {
 			return fs.SkipDir
 		}
+		if name == "internal/contract/names/table.go" || name == "deploy/kubernetes/names.yaml" {
+			return nil
+		}
 		isGo := path.Ext(name) == ".go"
 		if d.IsDir() || strings.HasSuffix(name, "_test.go") || !isGo && !strings.HasPrefix(name, "deploy/") {
 			return nil
@@ -102,26 +107,20 @@ func keysOfProduct(root fs.FS) (map[string]string, error) {
 	return found, err
 }
 
-func TestAnnotationsAreListed(t *testing.T) {
-	const page = "docs/reference/annotations.md"
-	root := os.DirFS("../..")
-	inCode, err := keysOfProduct(root)
+func TestNamesOfTheCode(t *testing.T) {
+	const table = "internal/contract/names/table.go"
+	inCode, err := keysOfProduct(os.DirFS("../.."))
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := fs.ReadFile(root, page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	listed := keysIn(strings.Join(regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(string(text), -1), " "))
 	for key, file := range inCode {
-		if !slices.Contains(listed, key) {
-			t.Errorf("%s lacks a row for %s of %s", page, key, file)
+		if names.All()[key] == nil {
+			t.Errorf("%s lacks a row for %s of %s", table, key, file)
 		}
 	}
-	for _, key := range keysIn(string(text)) {
+	for key := range names.All() {
 		if inCode[key] == "" {
-			t.Errorf("%s has %s, which the code lacks", page, key)
+			t.Errorf("%s has %s, which the code lacks", table, key)
 		}
 	}
 }

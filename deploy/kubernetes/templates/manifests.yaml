@@ -1,6 +1,6 @@
 {{- /* These manifests are not templates, because the development cluster applies them without Helm. */}}
 {{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "vmpod.yaml"
-  "storage.yaml" "webhook.yaml" "volumeroles.yaml" }}
+  "storage.yaml" "webhook.yaml" "names.yaml" "volumeroles.yaml" }}
 {{- include "nomad-kubelet.checkSite" . }}
 {{- $suffix := include "nomad-kubelet.suffix" . }}
 {{- $nodes := include "nomad-kubelet.nodeNames" . | fromJsonArray }}
@@ -10,6 +10,7 @@
 {{- end }}
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}
 {{- $images := list }}
+{{- $vms := list "nomad-vm" (print "nomad-vm" $suffix) }}
 {{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
   {{- /* Without the class, no pod can ask for a kernel and get a runtime of the operator that has only its name. */}}
   {{- $runtimes := .runtimes | default dict }}
@@ -18,6 +19,11 @@
   {{- end }}
   {{- if and (hasKey $runtimes "nomad-vm-pod") (not (dig "nomad-vm-pod" "vmPod" false $runtimes)) }}
     {{- $files = without $files "vmpod.yaml" }}
+  {{- end }}
+  {{- range $class, $runtime := $runtimes }}
+    {{- if eq (dig "driver" "" $runtime) "qemu" }}
+      {{- $vms = append $vms $class }}
+    {{- end }}
   {{- end }}
   {{- if .burst }}
     {{- $files = append $files "burst/burst.yaml" }}
@@ -40,6 +46,7 @@
   | replace `["kubernetes.io/kubelet-serving"]` (include "nomad-kubelet.signer" $ | list | toJson)
   | replace `["system:node:nomad"]` (toJson $users)
   | replace (toJson (list $pause)) (toJson (uniq $images))
+  | replace `'["nomad-vm"]'` (uniq $vms | toJson | quote)
   | replace `["nomad"]` (toJson $nodes)
   | replace "[nomad]" (toJson $nodes)
   | replace `[kube-system, nomad-kubelet-burst]` (toJson $excluded)

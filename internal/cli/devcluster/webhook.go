@@ -17,10 +17,11 @@ import (
 
 var webhookService = regexp.MustCompile(`service: \{.*path: (/\w+)\}`)
 
-// webhookManifests returns webhook.yaml with the address of this machine in place of the Service.
+// webhookManifests returns names.yaml, and webhook.yaml with the address of this machine in place of the Service.
 func (c *Cluster) webhookManifests() string {
 	address := net.JoinHostPort(c.Config().Kubelet.NodeIP, strconv.Itoa(c.Ports.Webhook))
-	return webhookService.ReplaceAllString(deploykubernetes.Webhook, "url: https://"+address+"$1")
+	return deploykubernetes.Names + "---\n" +
+		webhookService.ReplaceAllString(deploykubernetes.Webhook, "url: https://"+address+"$1")
 }
 
 // volumeRoles returns volumeroles.yaml with the webhook's port on the virtual nodes in place of the Service. These

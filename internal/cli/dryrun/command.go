@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/offload"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/slips"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -65,6 +66,7 @@ them, unless you set --real-job or that layout cannot express the pod.`,
 			}
 			defer debug.SetMemoryLimit(debug.SetMemoryLimit(translateMemory))
 			set := newManifests(cmp.Or(namespace, corev1.NamespaceDefault), own)
+			set.vms = slips.VMClasses(to.in.Node.Runtimes)
 			for _, file := range files {
 				if err := set.read(cmd.Context(), file, cmd.InOrStdin(), recursive); err != nil {
 					return printable.Error(err)
@@ -156,7 +158,7 @@ func translateAll(set *manifests, to target, o dryRunOptions, out, errOut io.Wri
 	if o.output == outputNotes {
 		notes = out
 	}
-	for _, warning := range set.unprefixed {
+	for _, warning := range set.slips {
 		printable.Fprintf(notes, "%s\n", warning)
 	}
 	empty := len(set.pods)+len(set.storage.separate) == 0
@@ -174,7 +176,7 @@ func translateAll(set *manifests, to target, o dryRunOptions, out, errOut io.Wri
 	stated := map[string]bool{} // the notes that hold for the whole node
 	summary := dryRunSummary{
 		node: to.node, run: o.run, unchecked: set.unchecked, access: smallestAccess(in.Node.HostAccess),
-		found: map[podfit.Rule]int{}, unprefixed: len(set.unprefixed),
+		found: map[podfit.Rule]int{}, slips: len(set.slips),
 	}
 	for i, p := range set.pods {
 		if o.run == offload.Always && exempt(p.pod) {

@@ -48,8 +48,8 @@ type manifests struct {
 	withoutPods map[string]bool
 	// unchecked counts those of them that may have pods.
 	unchecked int
-	// unprefixed has a warning for each label or annotation that lacks our prefix.
-	unprefixed []string
+	// slips has a warning for each of our names that has no effect. vms are the RuntimeClasses that select a VM.
+	slips, vms []string
 	// These are the sums for the limits of the whole input. jsonBytes includes what aliases repeat.
 	textBytes, jsonBytes, objects, values int
 }
@@ -149,11 +149,7 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 			return fmt.Errorf("%s: %w", nameIn(doc, kind.Kind), err)
 		}
 		o.SetNamespace(cmp.Or(o.GetNamespace(), m.namespace))
-		if kind.Kind == "Namespace" {
-			m.checkPrefixes(kind.Kind+" "+o.GetName(), o)
-		} else {
-			m.checkPrefixes(kind.Kind+" "+o.GetNamespace()+"/"+o.GetName(), o)
-		}
+		m.checkNames(kind.Kind, o)
 		return nil
 	}
 	switch kind.APIVersion + "/" + kind.Kind {
@@ -199,6 +195,9 @@ func (m *manifests) add(doc []byte, inList metav1.TypeMeta, depth int) error {
 		}
 		if mayHaveTemplates(kind) {
 			return m.addCustom(kind, doc)
+		}
+		if workloadVersions[kind.Kind] == "" {
+			m.checkOtherNames(kind.Kind, doc)
 		}
 		if slices.Contains(callerKinds, kind.Kind) {
 			return m.addCaller(kind, doc)
@@ -316,7 +315,6 @@ func (m *manifests) addWorkload(kind metav1.TypeMeta, decode func(any) error) er
 	m.addPod(kind.Kind, pod)
 	added := &m.pods[len(m.pods)-1]
 	added.source, added.several = kind.Kind+" "+pod.Namespace+"/"+meta.Name, hasSeveralPods(object)
-	m.checkPrefixes(added.source, pod)
 	return nil
 }
 
@@ -338,7 +336,6 @@ func (m *manifests) statefulPod(o *appsv1.StatefulSet) {
 		spec.Volumes = append(spec.Volumes, corev1.Volume{
 			Name: claim.Name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: source},
 		})
-		m.checkPrefixes(fmt.Sprintf("StatefulSet %s/%s (spec.volumeClaimTemplates[%d])", o.Namespace, o.Name, i), &claim)
 		claim.Namespace, claim.Name = o.Namespace, source.ClaimName
 		m.storage.claims[claimKey(&claim)] = &claim
 	}

@@ -24,8 +24,8 @@ type dryRunSummary struct {
 	rejectedClaims int
 	// unchecked counts the skipped objects that may have pods.
 	unchecked int
-	// unprefixed counts the labels and annotations that lack our prefix.
-	unprefixed int
+	// slips counts our names that have no effect, and the unused claims of VMs.
+	slips int
 	// access is the node's host access, and what the helped workloads need beyond it.
 	access translate.HostAccess
 }
@@ -73,7 +73,7 @@ func (s *dryRunSummary) write(w io.Writer) error {
 		{s.rejectedButExempt, "Of these, run=always leaves on the regular nodes", " (see --run always)"},
 		{s.leftOut, "Other workloads, which stay on the regular nodes", ""},
 		{s.unchecked, "Skipped objects whose pods, if any, are not checked", ""},
-		{s.unprefixed, "Labels and annotations that lack the prefix " + translate.Domain + "/", "; see the warnings"},
+		{s.slips, "Labels, annotations and claims of VMs that have no effect", "; see the warnings"},
 		{s.rejectedClaims, "Other claims that get no volume", ""},
 		{s.losePolicy, "Workloads that a labelled namespace refuses for their NetworkPolicy", "; " + fixPolicy(s.node)},
 		{s.found[podfit.NodeLabels] + s.found[podfit.MissingTopology], "Workloads whose scheduling rules the node cannot meet",

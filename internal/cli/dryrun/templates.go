@@ -20,6 +20,8 @@ type customObject struct {
 	kind            metav1.TypeMeta
 	namespace, name string
 	templates       int
+	// own has the labels and annotations of the object itself.
+	own metav1.ObjectMeta
 	// encoded is the size of the templates, which can contain each other.
 	encoded int
 }
@@ -38,7 +40,7 @@ func (m *manifests) addCustom(kind metav1.TypeMeta, doc []byte) error {
 		return err
 	}
 	meta, _ := root["metadata"].(map[string]any)
-	o := customObject{set: m, kind: kind}
+	o := customObject{set: m, kind: kind, own: metadataIn(doc)}
 	o.name, _ = meta["name"].(string)
 	o.namespace, _ = meta["namespace"].(string)
 	o.namespace = cmp.Or(o.namespace, m.namespace)
@@ -119,7 +121,7 @@ func (o *customObject) addClaim(path string, value any) error {
 	ok, err := o.decode(path, value, claim)
 	if ok {
 		claim.Namespace = o.namespace
-		o.set.checkPrefixes(o.source(path), claim)
+		o.set.warnOfSlips(o.source(path), "PersistentVolumeClaim", claim)
 		o.set.storage.separate = append(o.set.storage.separate, dryRunClaim{o.source(path), claim})
 	}
 	return err
@@ -136,7 +138,7 @@ func (o *customObject) addPod(path string, spec, metadata any) error {
 	o.set.addPod(o.kind.Kind, pod)
 	added := &o.set.pods[len(o.set.pods)-1]
 	added.source, added.several = o.source(path), true
-	o.set.checkPrefixes(added.source, pod)
+	o.checkNames(path, pod)
 	return nil
 }
 

@@ -26,6 +26,8 @@ const (
 	NodeAddress   Reason = "VirtualNodeAddress"
 	IdentityAgent Reason = "NoIdentityAgent"
 	MissingPrefix Reason = "MissingPrefix"
+	IgnoredName   Reason = "IgnoredName"
+	UnusedClaim   Reason = "UnusedClaim"
 	UnknownPeer   Reason = "UnknownToCilium"
 )
 

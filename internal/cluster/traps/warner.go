@@ -89,7 +89,7 @@ func (w *Warner) look(ctx context.Context) error {
 	var waiting, placed []*corev1.Pod
 	var ofPods []Trap
 	onNomad := map[string][]*corev1.Pod{} // by namespace
-	pods := w.Caches.UnboundPods()
+	pods, vms := w.Caches.UnboundPods(), w.Finder.vmClasses()
 	for _, c := range w.Pods {
 		for _, x := range c.GetStore().List() {
 			pods = append(pods, x.(*corev1.Pod))
@@ -105,14 +105,14 @@ func (w *Warner) look(ctx context.Context) error {
 			ofPods, placed = append(ofPods, podTraps(pod)...), append(placed, pod)
 		}
 		if active(pod) || now.Sub(pod.CreationTimestamp.Time) < recheckAfter { // a pod can end between two looks
-			ofPods = append(ofPods, missingPrefixes("Pod", pod)...)
+			ofPods = append(ofPods, slipsOf("Pod", vms, pod)...)
 		}
 	}
 	services, _ := w.Caches.Core().V1().Services().Lister().List(labels.Everything()) // a cache does not fail
 	claims, _ := w.Caches.Core().V1().PersistentVolumeClaims().Lister().List(labels.Everything())
 	namespaces, _ := w.Caches.Core().V1().Namespaces().Lister().List(labels.Everything())
-	ofKeys := slices.Concat(missingPrefixes("Service", services...), missingPrefixes("PersistentVolumeClaim", claims...),
-		missingPrefixes("Namespace", namespaces...))
+	ofKeys := slices.Concat(slipsOf("Service", nil, services...), slipsOf("PersistentVolumeClaim", nil, claims...),
+		slipsOf("Namespace", nil, namespaces...))
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool {
 		selector := labels.SelectorFromValidatedSet(s.Spec.Selector)
 		selected := func(p *corev1.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }
