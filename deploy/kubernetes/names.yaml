@@ -385,16 +385,21 @@ spec:
             .exists(c, c.?volumeMounts.orValue([]).exists(m, m.name == v[1])))
         .map(v, v[0] + "[" + v[1] + "] is a claim that the VM does not use: mount it, or name it in " +
           variables.path + "metadata.annotations[nomad-kubelet.io/vm-root-volume]").join("; ")
+    # kubectl prints equal warnings only once, so each names its object.
+    - {name: who, expression: 'request.kind.kind + " " + object.metadata.?name.orValue("") + ": "'}
   # The API server drops a message of more than 5 KiB, and cuts all warnings short if they exceed 4 KiB together.
   validations:
     - expression: size(variables.suspects) == 0 || variables.slips == ""
-      messageExpression: 'size(variables.slips) > 2000 ? variables.slips.substring(0, 2000) + "..." : variables.slips'
+      messageExpression: >-
+        variables.who + (size(variables.slips) > 2000 ? variables.slips.substring(0, 2000) + "..." : variables.slips)
     - expression: size(variables.suspects) == 0 || variables.onlyForVMs == ""
       messageExpression: >-
-        size(variables.onlyForVMs) > 700 ? variables.onlyForVMs.substring(0, 700) + "..." : variables.onlyForVMs
+        variables.who +
+        (size(variables.onlyForVMs) > 700 ? variables.onlyForVMs.substring(0, 700) + "..." : variables.onlyForVMs)
     - expression: variables.unusedClaims == ""
       messageExpression: >-
-        size(variables.unusedClaims) > 700 ? variables.unusedClaims.substring(0, 700) + "..." : variables.unusedClaims
+        variables.who +
+        (size(variables.unusedClaims) > 700 ? variables.unusedClaims.substring(0, 700) + "..." : variables.unusedClaims)
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -37,6 +37,11 @@ func TestSlips(t *testing.T) {
 			t.Errorf("%s\ngot %v: %s", c.Manifest, err, out)
 		}
 	}
+	const controller = "--as=system:serviceaccount:kube-system:replicaset-controller"
+	if out, err := tryKubectl(t, slipcases.All()[0].Manifest, "-n", ns, controller, "create", "--dry-run=server",
+		"--validate=false", "-f", "-"); err != nil || strings.Contains(out, "Warning") {
+		t.Errorf("the policy has judged the request of a controller: %v: %s", err, out)
+	}
 	// The most expensive objects stay within the limits of CEL, beyond which there is no warning.
 	for count, want := range map[int]string{16: "did you mean", 500: "use a name from"} {
 		manifest := "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: many\n  annotations:\n"

@@ -24,9 +24,13 @@ func TestReleasesShareNoObject(t *testing.T) {
 		out, err := exec.Command("../../bin/helm", "template", "../../deploy/kubernetes", "-n", "ns"+name,
 			"--set-string=config.nomad.address=x,config.site="+name,
 			"--set=sizedVolumes=true,monitoring.enabled=true,approveCertificates=true,config.kubelet.serverTLSBootstrap=true",
-			`--set-json=config.virtualNodes=[{"name": "node`+name+`", "burst": {"namespaceSelector": {}}}]`).CombinedOutput()
+			`--set-json=config.virtualNodes=[{"name": "node`+name+`", "burst": {"namespaceSelector": {}}, `+
+				`"runtimes": {"big": {"driver": "qemu"}}}]`).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
+		}
+		if want := strings.TrimSuffix("nomad-vm-"+name, "-") + `\",\"big\"]`; !strings.Contains(string(out), want) {
+			t.Errorf("site %q: the policy for names lacks the RuntimeClasses %s", name, want)
 		}
 		var references []string
 		for text := range strings.SplitSeq(string(out), "\n---\n") {

@@ -12,13 +12,13 @@ import (
 // Prefix begins all names, except those with a variable part, which have a subdomain of it.
 const Prefix = "nomad-kubelet.io/"
 
-// Kinds of a [Place]. Workload stands for the metadata around a pod template.
+// Kinds of a [Place]. Workload represents the metadata around a pod template.
 const Pod, Claim, Workload = "Pod", "PersistentVolumeClaim", "workload"
 
-// Fields of a [Place]. Selector stands for all rules with which a pod chooses a Node.
+// Fields of a [Place]. Selector represents all rules with which a pod chooses a Node.
 const Labels, Annotations, Selector, Tolerations = "labels", "annotations", "nodeSelector", "tolerations"
 
-// BesideRun stands for any value of a label in a namespace that is meant for Nomad.
+// BesideRun represents any value of a label in a namespace that is meant for Nomad.
 const BesideRun = "<beside run>"
 
 // Place is a field in a kind of object.

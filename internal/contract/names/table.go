@@ -83,7 +83,8 @@ var Table = []Section{
 		{"consul-import", on(serviceAnnotations), "the Consul service that gives it endpoints", "Consul"},
 		{"consul-import", on(namespaceAnnotations), "Consul services with commas between them, or `*`", "Consul"},
 		{"consul-tag", on(serviceAnnotations), "imports only the instances with this tag", "Consul"},
-		{"allow-change.nomad-kubelet.io/ID", on(leaseAnnotations), "on `nomad-kubelet-config`, `true` accepts a harmful change", "changes"},
+		{"allow-change.nomad-kubelet.io/ID", on(leaseAnnotations),
+			"on `nomad-kubelet-config`, `true` accepts a harmful change", "changes"},
 	}},
 	{Rows: []Row{
 		{"provided-by", ofNode, "`nomad`", "Nodes"},
