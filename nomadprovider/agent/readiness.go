@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"reflect"
@@ -18,6 +19,7 @@ const networkPatience = 10 * time.Second
 // serveReadiness handles [readiness.Path].
 func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
+	notAllowed, virtiofsd := now.Runtimes.VMPod, virtiofsdCheck{docker: a.Docker}
 	var sent *readiness.Report
 	var worked time.Time
 	sandboxes := podsandbox.Check{
@@ -32,6 +34,7 @@ func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		}
 		verdict := sandboxes.Verdict(r.Context(), now.Network != nil && now.Network.Cause == "")
 		now.Namespaces, now.Users = verdict.Problem, verdict.Users
+		now.Runtimes.VMPod = cmp.Or(notAllowed, virtiofsd.problem(r.Context()))
 		if reflect.DeepEqual(&now, sent) {
 			continue
 		}

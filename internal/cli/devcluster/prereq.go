@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
 )
 
 // Prerequisite is something that must be installed on the machine.
@@ -57,8 +56,7 @@ func prerequisites(ctx context.Context, o Options) []Prerequisite {
 			Prerequisite{"static busybox", "busybox-static", func() bool { _, err := StaticBusybox(); return err == nil }})
 	}
 	if o.VMPods {
-		list = append(list, Program("qemu-system-x86_64", "qemu-system-x86"), Program("depmod", "kmod"), DebianKeys(),
-			Prerequisite{"virtiofsd", virtiofsdPackage(), func() bool { return vmparts.Virtiofsd() != "" }})
+		list = append(list, Program("qemu-system-x86_64", "qemu-system-x86"), Program("depmod", "kmod"), DebianKeys())
 	}
 	if !o.VMImage {
 		return list

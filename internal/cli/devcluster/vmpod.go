@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
+	deploydev "github.com/nomad-kubelet/nomad-kubelet/deploy/dev"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
 )
@@ -26,7 +26,8 @@ func (c *Cluster) vmPodKernel(ctx context.Context, programs string) (string, err
 	return kernel, err
 }
 
-// FetchVMPodKernel downloads the kernel of VM pods, unless it is in the cache. It returns the directory with its files.
+// FetchVMPodKernel downloads the kernel of VM pods and virtiofsd, unless they are in the cache. It returns the directory
+// with their files.
 func FetchVMPodKernel(ctx context.Context, cache string) (root string, err error) {
 	root, err = filepath.Abs(VMCache(cache) + "-kernel")
 	if err := errors.Join(err, os.MkdirAll(cache, 0o755)); err != nil {
@@ -37,10 +38,13 @@ func FetchVMPodKernel(ctx context.Context, cache string) (root string, err error
 		return "", err
 	}
 	defer lock.Close()
-	if exists(root) {
-		return root, nil
+	if !exists(root) {
+		err = unpackKernel(ctx, root)
 	}
-	return root, unpackKernel(ctx, root)
+	if err == nil && !exists(filepath.Join(root, vmparts.VirtiofsdFile)) {
+		err = unpackVirtiofsd(ctx, root)
+	}
+	return root, err
 }
 
 // unpackKernel creates a directory with boot and lib/modules.
@@ -69,10 +73,12 @@ func unpackKernel(ctx context.Context, root string) error {
 	return os.Rename(work+"/made", root)
 }
 
-// virtiofsdPackage returns the package of that program. Debian 12 has it in one of qemu.
-func virtiofsdPackage() string {
-	if exec.Command("apt-cache", "show", "virtiofsd").Run() == nil {
-		return "virtiofsd"
+// unpackVirtiofsd puts that program where [vmparts.Virtiofsd] looks first.
+func unpackVirtiofsd(ctx context.Context, root string) error {
+	work := root + "-build"
+	defer os.RemoveAll(work)
+	if err := errors.Join(os.RemoveAll(work), os.CopyFS(work, deploydev.Scripts)); err != nil {
+		return err
 	}
-	return "qemu-system-common"
+	return run(ctx, work, "sh", "virtiofsd.sh", filepath.Join(root, vmparts.VirtiofsdFile))
 }

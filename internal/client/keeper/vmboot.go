@@ -39,15 +39,19 @@ func (v *vm) boot() error {
 	parts, err := vmparts.Find(v.Kernel, v.Programs)
 	if err != nil {
 		return err
+	} else if parts.Unfit != nil {
+		return fmt.Errorf("%w: on the Nomad client, %s", parts.Unfit, vmparts.InstallVirtiofsd)
 	}
 	tools := guestTools(parts)
 	paths := []string{parts.Qemu, parts.Virtiofsd, parts.Kernel, parts.Guest}
 	for _, from := range tools {
 		paths = append(paths, from)
 	}
-	// A qemu outside of /usr has its libraries and its firmware beside it.
-	beside, _ := filepath.Glob(filepath.Join(parts.Qemu, "../..", "[ls][ih][ba]*")) // lib, lib64 and share
-	if err := enterRoot(append(beside, paths...)...); err != nil {
+	for _, program := range []string{parts.Qemu, parts.Virtiofsd} { // outside of /usr, it has its files beside it
+		beside, _ := filepath.Glob(filepath.Join(program, "../..", "[ls][ih][ba]*")) // lib, lib64 and share
+		paths = append(beside, paths...)
+	}
+	if err := enterRoot(paths...); err != nil {
 		return err
 	}
 	if err := errors.Join(makeShare(tools), writeInitrd(parts), os.Mkdir(jailDir, 0o555)); err != nil {
@@ -94,10 +98,9 @@ func (v *vm) startPrograms(
 		return nil, err
 	}
 	control(files.File, func(fd int) { err = unix.SetNonblock(fd, false) }) // virtiofsd expects that
-	virtiofsd, qemu := exec.Command(parts.Virtiofsd, virtiofsdArgs(parts)...), exec.Command(parts.Qemu, v.qemuArgs(parts, machine)...)
+	virtiofsd, qemu := exec.Command(parts.Virtiofsd, virtiofsdArgs()...), exec.Command(parts.Qemu, v.qemuArgs(parts, machine)...)
 	virtiofsd.ExtraFiles, qemu.ExtraFiles = []*os.File{files.File}, []*os.File{port.File, tap}
-	// Without a limit, glibc asks for the number of CPUs, for which the old program is killed by its own filter.
-	virtiofsd.Env = []string{"MALLOC_ARENA_MAX=2"}
+	virtiofsd.Env = []string{"MALLOC_ARENA_MAX=2"} // otherwise, each thread can keep memory of its own
 	for _, cmd := range []*exec.Cmd{virtiofsd, qemu} {
 		cmd.Stdout, cmd.Stderr = output, output
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS}
@@ -138,15 +141,13 @@ func openFiles() int {
 
 // virtiofsdArgs keeps the namespaces and the seccomp filter of virtiofsd. The guest can create no device. Its trusted
 // attributes, which an overlay needs, are ordinary ones on the client.
-func virtiofsdArgs(parts vmparts.Parts) []string {
-	const attributes = ":map:trusted.:user.guest.:"
-	both := []string{"--fd=3", fmt.Sprint("--thread-pool-size=", vmpod.FileThreads), fmt.Sprint("--rlimit-nofile=", openFiles())}
-	if parts.OldVirtiofsd() {
-		return append(both, "-o", "source="+viewDir+",sandbox=namespace,cache=auto,announce_submounts,modcaps=-mknod,"+
-			"log_level=warn,xattr,xattrmap="+attributes)
+// Without --writeback, each write reaches the client at once, and the guest sees the sizes of files that others change.
+func virtiofsdArgs() []string {
+	return []string{
+		"--fd=3", fmt.Sprint("--thread-pool-size=", vmpod.FileThreads), fmt.Sprint("--rlimit-nofile=", openFiles()),
+		"--shared-dir=" + viewDir, "--sandbox=namespace", "--cache=auto", "--announce-submounts", "--modcaps=-mknod",
+		"--log-level=warn", "--xattr", "--xattrmap=:map:trusted.:user.guest.:", "--inode-file-handles=never",
 	}
-	return append(both, "--shared-dir="+viewDir, "--sandbox=namespace", "--cache=auto", "--announce-submounts",
-		"--modcaps=-mknod", "--log-level=warn", "--xattr", "--xattrmap="+attributes, "--inode-file-handles=never")
 }
 
 // qemuArgs has the confinement of docs/design/vm-security.md.

@@ -18,9 +18,9 @@ func VMPods(kernel, programs string) []report.Check {
 	case err != nil:
 		check.Found, check.Remedy = strings.ReplaceAll(err.Error(), "\n", "; "), vmpod.Install
 		check.Breaks = "pods with the RuntimeClass " + vmpod.Class + " cannot run on this client"
-	case parts.OldVirtiofsd():
-		check.Found, check.Remedy = parts.Virtiofsd+" is the old program in C", "for hostile code, install virtiofsd 1.x"
-		check.Breaks = "qemu no longer fixes the program that serves the files of these pods"
+	case parts.Unfit != nil:
+		check.Found, check.Remedy = parts.Unfit.Error(), vmparts.InstallVirtiofsd
+		check.Breaks = "no pod with the RuntimeClass " + vmpod.Class + " starts on this client"
 	default:
 		return nil
 	}

@@ -19,6 +19,9 @@ import (
 // Parts are the files of a client from which the VM is made.
 type Parts struct {
 	Qemu, Virtiofsd string
+	// Unfit is the error of [Virtiofsd]. No VM must boot then. It is no error of [Find], because Docker must keep the
+	// runtime for the VMs that run.
+	Unfit error
 	// Kernel is the image, and Modules the directory of its modules. That has the kernel's version as its name.
 	Kernel, Modules string
 	// BootModules are the files of the modules that the guest needs before it has the others, in their order.
@@ -37,11 +40,6 @@ func lookPath(names ...string) string {
 	return ""
 }
 
-// Virtiofsd returns the path of that program, or "". The last one is where Debian 12 has the old program in C.
-func Virtiofsd() string {
-	return lookPath("/usr/libexec/virtiofsd", "/usr/lib/virtiofsd", "virtiofsd", "/usr/lib/qemu/virtiofsd")
-}
-
 // Find returns the parts. kernel is the value of [vmpod.Flag], and programs the directory of our programs. The error has a
 // line for each part that is missing.
 func Find(kernel, programs string) (p Parts, err error) {
@@ -49,12 +47,13 @@ func Find(kernel, programs string) (p Parts, err error) {
 		return p, errors.New("it needs an x86-64 machine")
 	}
 	p = Parts{
-		Qemu: lookPath("qemu-system-x86_64", "/usr/bin/qemu-system-x86_64"), Virtiofsd: Virtiofsd(),
+		Qemu: lookPath("qemu-system-x86_64", "/usr/bin/qemu-system-x86_64"),
 		Runc: lookPath("runc", "/usr/sbin/runc"), Modprobe: lookPath("modprobe", "/sbin/modprobe"),
 	}
+	p.Virtiofsd, p.Unfit = Virtiofsd(kernel)
 	p.Guest, err = shipped.FindGuest(programs)
 	for _, need := range [][3]string{
-		{p.Qemu, "qemu-system-x86_64", "qemu-system-x86"}, {p.Virtiofsd, "virtiofsd", "virtiofsd, or qemu-system-common on Debian 12"},
+		{p.Qemu, "qemu-system-x86_64", "qemu-system-x86"}, {p.Virtiofsd, "virtiofsd", "virtiofsd 1.5 or later"},
 		{p.Runc, "runc", "runc"}, {p.Modprobe, "modprobe", "kmod"},
 	} {
 		if need[0] == "" {
@@ -62,12 +61,6 @@ func Find(kernel, programs string) (p Parts, err error) {
 		}
 	}
 	return p, errors.Join(err, p.findKernel(kernel))
-}
-
-// OldVirtiofsd reports whether the program is the one in C. It has other flags, and gets no more fixes from qemu.
-func (p Parts) OldVirtiofsd() bool {
-	out, _ := exec.Command(p.Virtiofsd, "--version").Output() // after an error, the start reports the problem
-	return strings.Contains(string(out), "FUSE")
 }
 
 // ownKernel returns the running kernel. If an upgrade has deleted that, it returns the newest one.
