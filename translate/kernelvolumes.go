@@ -20,11 +20,12 @@ type volumeParts struct {
 	bySubPath map[string]*volumePart
 	// opaque is true if the client must have the files, or if a subPathExpr can select any of them.
 	opaque bool
+	// anywhere has the mounts with a subPathExpr.
+	anywhere volumePart
 }
 
 type volumePart struct {
-	users   []*container
-	writers int
+	users, writers []*container
 	// held is the name of the part among [podkernel.Pod.Held], or empty.
 	held string
 }
@@ -67,45 +68,78 @@ func (b *builder) planVolumes(all []*container) {
 	b.kernel.parts = parts
 	for i := range b.pod.Spec.Volumes {
 		b.planVolume(&b.pod.Spec.Volumes[i])
+		if b.sandboxed() {
+			b.noteUnshared(&b.pod.Spec.Volumes[i], all)
+		}
 	}
 }
 
 func (v *volumeParts) add(c *container, m *corev1.VolumeMount) {
-	if m.SubPathExpr != "" {
-		v.opaque = true
-		return
-	}
 	p := v.bySubPath[partOf(m)]
-	if p == nil {
+	if m.SubPathExpr != "" {
+		v.opaque, p = true, &v.anywhere
+	} else if p == nil {
 		p = &volumePart{}
 		v.bySubPath[partOf(m)] = p
 	}
-	if len(p.users) == 0 || p.users[len(p.users)-1] != c {
-		p.users = append(p.users, c)
+	once := func(list []*container) []*container {
+		if len(list) > 0 && list[len(list)-1] == c {
+			return list
+		}
+		return append(list, c)
 	}
-	if !m.ReadOnly {
-		p.writers++
+	if p.users = once(p.users); !m.ReadOnly {
+		p.writers = once(p.writers)
 	}
+}
+
+// meetOnClient reports whether two of the chosen containers can have one of the client's files at the same time.
+func (v *volumeParts) meetOnClient(all []*container, chosen func(*volumePart) []*container) bool {
+	meet := func(sub string) bool {
+		reach := map[*container]int64{}
+		add := func(p *volumePart) {
+			if p != nil && p.held == "" {
+				for _, c := range chosen(p) {
+					reach[c] = 1
+				}
+			}
+		}
+		add(&v.anywhere)
+		for add(v.bySubPath[sub]); sub != path.Dir(sub); add(v.bySubPath[sub]) {
+			sub = path.Dir(sub)
+		}
+		return len(reach) > 1 && peak(all, func(c *container) int64 { return reach[c] }) > 1
+	}
+	return meet(".") || slices.ContainsFunc(sortedKeys(v.bySubPath), meet)
 }
 
 // planVolume chooses the parts that the kernel holds.
 func (b *builder) planVolume(v *corev1.Volume) {
-	parts, pod, field := b.kernel.parts[v.Name], &b.kernel.pod, "spec.volumes["+v.Name+"]"
-	overlaps, unshared := parts.overlaps(), false
-	inMemory := v.EmptyDir != nil && v.EmptyDir.Medium == corev1.StorageMediumMemory
+	parts, pod := b.kernel.parts[v.Name], &b.kernel.pod
+	if v.EmptyDir == nil || parts.opaque {
+		return
+	}
+	overlaps, inMemory := parts.overlaps(), v.EmptyDir.Medium == corev1.StorageMediumMemory
 	for _, sub := range sortedKeys(parts.bySubPath) {
-		p := parts.bySubPath[sub]
-		switch wanted := b.inVM() && inMemory || b.sandboxed() && p.concurrent(); {
-		case !wanted:
-		case v.EmptyDir == nil || parts.opaque || overlaps[sub]:
-			unshared = unshared || b.sandboxed() && (v.EmptyDir != nil || p.writers > 1 && ClaimName(b.pod, v) != "")
-		default:
+		if p := parts.bySubPath[sub]; !overlaps[sub] && (b.inVM() && inMemory || b.sandboxed() && p.concurrent()) {
 			p.held = fmt.Sprint("volume-", len(pod.Held))
 			pod.Held = append(pod.Held, podkernel.Volume{Name: p.held, OnDisk: !inMemory, Options: b.heldOptions(v.EmptyDir, inMemory)})
 		}
 	}
-	if unshared {
-		b.note(field, "in gVisor, the containers share its files, but not their locks, sockets and FIFOs: use an emptyDir "+
+}
+
+// noteUnshared warns of a volume that the containers of a sandbox get as separate file systems. For an append, gVisor
+// reads the size of the client's file, and then writes there.
+func (b *builder) noteUnshared(v *corev1.Volume, all []*container) {
+	chosen := func(p *volumePart) []*container { return p.writers }
+	if v.EmptyDir != nil {
+		chosen = func(p *volumePart) []*container { return p.users }
+	} else if ClaimName(b.pod, v) == "" && v.NFS == nil && v.CSI == nil {
+		return
+	}
+	if b.kernel.parts[v.Name].meetOnClient(all, chosen) {
+		b.note("spec.volumes["+v.Name+"]", "in gVisor, the containers share no locks, sockets and FIFOs in it, and lose data "+
+			"if they append to one file at the same time: give each writer its own file, or use a VM pod, or an emptyDir "+
 			"without subPathExpr, fileKeyRef and overlapping subPaths")
 	}
 }
@@ -130,14 +164,8 @@ func (b *builder) heldOptions(v *corev1.EmptyDirVolumeSource, inMemory bool) str
 
 // shares returns how the mounts of a container reach its kernel.
 func (b *builder) shares(c *container) map[string]podkernel.Share {
-	all, taken := map[string]podkernel.Share{}, map[string]bool{}
-	for i := range c.VolumeMounts {
-		m := &c.VolumeMounts[i]
-		at := path.Clean("/" + m.MountPath)
-		if taken[at] { // one mount would get the other's right to write
-			b.reject(c.path+".volumeMounts["+m.MountPath+"].mountPath", "another mount also has the path %s: remove one", at)
-		}
-		taken[at] = true
+	all := map[string]podkernel.Share{}
+	for at, m := range visibleMounts(c) {
 		if share, shared := b.share(m); shared {
 			all[at] = share
 		}
@@ -156,9 +184,9 @@ func (b *builder) share(m *corev1.VolumeMount) (_ podkernel.Share, shared bool) 
 		return podkernel.Share{Name: own.held, Held: true, Writable: true}, true
 	case !b.inVM() || slices.Contains([]runtimespec.VolumeKind{runtimespec.VolumeFiles, runtimespec.VolumeImage}, kind):
 		return podkernel.Share{}, false
-	case whole.writers > 0 && !v.readOnly && v.subdir == "": // so the guest gets no more than one of its containers has
+	case len(whole.writers) > 0 && !v.readOnly && v.subdir == "": // so the guest gets no more than one of its containers has
 		return podkernel.Share{Name: v.Name, Whole: true, Writable: true}, true
 	}
-	writable := !v.readOnly && (own.writers > 0 || !m.ReadOnly)
+	writable := !v.readOnly && (len(own.writers) > 0 || !m.ReadOnly)
 	return podkernel.Share{Name: path.Join(v.Name, m.SubPath), Writable: writable}, m.SubPathExpr == ""
 }

@@ -21,6 +21,7 @@ var reservedMounts = []string{
 func (b *builder) mounts(c *container) {
 	var binds []string
 	var mounts []map[string]any
+	visible := visibleMounts(c)
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
 		field := c.path + ".volumeMounts[" + m.MountPath + "]"
@@ -39,6 +40,10 @@ func (b *builder) mounts(c *container) {
 			b.subPathInput(c, m, target)
 		}
 		if b.admitted || v.source == "" && v.mounted == nil && !v.requested {
+			continue
+		}
+		if last := visible[mountPath(m)]; last != m {
+			b.hide(m, last, field)
 			continue
 		}
 		if !late {
@@ -74,6 +79,12 @@ func (b *builder) mounts(c *container) {
 		// Use the driver's "volumes" option: with "mount", Docker would not create a missing source directory.
 		binds = append(binds, escapeHCL(bindSpec(source, target, readOnly, propagation)))
 	}
+	for _, staged := range sortedKeys(c.runtimeSpec.Moved) {
+		if m := visible[staged]; m != nil {
+			b.reject(c.path+".volumeMounts["+m.MountPath+"].mountPath", "the mount at %s also needs %s: use a path outside %s",
+				c.runtimeSpec.Moved[staged], staged, runtimespec.StagingDir)
+		}
+	}
 	if len(binds) > 0 {
 		c.config["volumes"] = binds
 	}
@@ -83,6 +94,28 @@ func (b *builder) mounts(c *container) {
 	}
 	for i := range c.VolumeDevices {
 		b.reject(c.path+".volumeDevices["+c.VolumeDevices[i].DevicePath+"]", "block devices are not supported on Nomad")
+	}
+}
+
+func mountPath(m *corev1.VolumeMount) string { return path.Clean("/" + m.MountPath) }
+
+// visibleMounts returns the last mount of each path. Kubernetes accepts two spellings of one path, and a kubelet mounts
+// one over the other. The runtime finds the settings of a mount by its path, so it must get only one of them.
+func visibleMounts(c *container) map[string]*corev1.VolumeMount {
+	visible := map[string]*corev1.VolumeMount{}
+	for i := range c.VolumeMounts {
+		visible[mountPath(&c.VolumeMounts[i])] = &c.VolumeMounts[i]
+	}
+	return visible
+}
+
+// hide reports a mount that a later one covers.
+func (b *builder) hide(m, last *corev1.VolumeMount, field string) {
+	// [Upkeep] cannot tell whether a job has left the mount out, and a kernel's volumes are planned with all mounts.
+	if m.SubPathExpr != "" || b.ownKernel() {
+		b.reject(field+".mountPath", "another mount also has the path %s: remove one", mountPath(m))
+	} else {
+		b.note(field, "is left out, because the mount at %s hides it: remove one", last.MountPath)
 	}
 }
 
@@ -104,7 +137,7 @@ func (c *container) protect(m *corev1.VolumeMount, v *volume, target string, who
 }
 
 func (b *builder) mountTarget(c *container, m *corev1.VolumeMount, field string) (string, bool) {
-	target := path.Clean("/" + m.MountPath)
+	target := mountPath(m)
 	if m.MountPath == "" || target == "/" || strings.Contains(target, ":") {
 		b.reject(field, "mount path %q is not valid", m.MountPath)
 		return "", false

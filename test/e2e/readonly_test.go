@@ -56,3 +56,22 @@ func TestReaderOfClaim(t *testing.T) {
 		}
 	})
 }
+
+// Of two spellings of a mount path, the last one counts, as on a kubelet. It does not get the other one's subPath.
+func TestSecondSpellingOfMountPath(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	createClaim(t, ns, newClaim("data", "1Mi"))
+	createClaim(t, ns, newClaim("own", "1Mi"))
+	hidden := func(m *corev1.VolumeMount) {
+		m.Name, m.MountPath, m.SubPath, m.ReadOnly = "own", "/data/", "made", true
+	}
+	p := pod("p", "! touch /data/file", mountClaim("own", hidden), mountClaim("data"))
+	p.Spec.Volumes[0].Name, p.Spec.Volumes[1].PersistentVolumeClaim.ReadOnly = "own", true
+	p = await(t, kube, create(t, kube, ns, p), sandboxStart, "succeeded", phase(corev1.PodSucceeded))
+	awaitEventWith(t, kube, p, "Approximated", "the mount at /data hides it")
+	_, dir := volumeOf(t, ns, "data")
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+		t.Errorf("the read-only claim has %v (error: %v)", entries, err)
+	}
+}
