@@ -50,10 +50,12 @@ const (
 )
 
 // runsc returns a command whose errors are in the given log. Without an overlay, a container writes to Docker's layer,
-// where the agent measures its disk usage. gVisor and its gofers stay in the keeper's cgroup.
+// where the agent measures its disk usage. gVisor and its gofers stay in the keeper's cgroup. With exclusive access
+// to the layer, gVisor would keep a size for each hard link of a file, and overwrite what was appended through another.
 func (s *sandbox) runsc(log string, args ...string) *exec.Cmd {
 	return exec.Command(s.Runsc, append([]string{
 		"--root", stateDir, "--network=sandbox", "--overlay2=none", "--ignore-cgroups", "--log", log, "--log-format=json",
+		"--file-access=shared",
 	}, args...)...)
 }
 
