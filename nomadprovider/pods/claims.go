@@ -25,6 +25,11 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 			entry, _ := c.jobs.Get(uid)
 			return c.withConfirmedEnds(entry)
 		},
+		OwnKernel: func(pod *corev1.Pod) bool {
+			entry, _ := c.jobs.Get(pod.UID)
+			admitted := c.admitted(pod, entry.Job)
+			return admitted.Sandbox || admitted.VMPod
+		},
 		Watch:  func(pod *corev1.Pod) bool { return c.objects.Watch(c.runCtx, pod) },
 		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: &c.sent, Enqueue: c.enqueue},
 	}

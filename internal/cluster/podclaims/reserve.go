@@ -171,6 +171,8 @@ func (k *Keeper) Sync(ctx context.Context, p Pod) (_ Next, err error) {
 		return Later, nil
 	} else if !usable || k.Ledger.Reserve(h).Wait {
 		return Withdraw, nil
+	} else {
+		k.warnOfWriters(p.Pod, h)
 	}
 	k.place(uid, placed{namespace: p.Entry.Job.Namespace})
 	err = k.store(ctx, h)
