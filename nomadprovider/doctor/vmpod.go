@@ -8,6 +8,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -21,7 +22,7 @@ func vmPodRuntime(r *report.Report, where string, c poolClient, agent *agentSelf
 	installed := slices.Contains(strings.Split(c.node.Attributes[translate.RuntimesAttribute], ","), vmpod.Runtime)
 	check := report.Check{Where: where, What: what, Result: report.Warn,
 		Breaks: "this client gets no pods with the RuntimeClass " + vmpod.Class}
-	switch {
+	switch cause := readiness.VMPod.In(c.node.Meta); {
 	case len(runtimes) == 0 || !installed && !kvm && !emulates && !c.vn.Runtimes[c.vn.SandboxClass].VMPod:
 		return
 	case !installed:
@@ -31,6 +32,8 @@ func vmPodRuntime(r *report.Report, where string, c poolClient, agent *agentSelf
 	case agent != nil && !slices.Contains(agent.plugin("docker").list("allow_runtimes"), vmpod.Runtime):
 		check.Result, check.Found, check.Breaks = report.Fail, "allow_runtimes lacks "+vmpod.Runtime, "VM pods fail to start on this client"
 		check.Remedy = `add "` + vmpod.Runtime + `" to plugin "docker" { config { allow_runtimes } }, and restart Nomad`
+	case strings.Contains(cause, "virtiofsd"): // no failure, because client-setup adds the runtime without being asked
+		check.Found, check.Remedy = strings.TrimSuffix(cause, ": "+vmparts.InstallVirtiofsd), vmparts.InstallVirtiofsd
 	case unready(r, where, what, readiness.VMPod, c):
 		return
 	default:

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -37,4 +38,14 @@ func TestVMPodRuntime(t *testing.T) {
 			t.Errorf("got %v for a client that is not meant for VMs", r.Checks)
 		}
 	}
+}
+
+// A client with qemu gets the runtime even if nobody uses it. Its old virtiofsd must not fail an upgrade.
+func TestOldVirtiofsdIsAWarning(t *testing.T) {
+	r, node := &report.Report{}, &api.Node{
+		Attributes: map[string]string{translate.RuntimesAttribute: vmpod.Runtime},
+		Meta:       map[string]string{translate.AcceleratorMeta: "kvm", string(readiness.VMPod): "/bin/virtiofsd is too old"},
+	}
+	vmPodRuntime(r, "client", poolClient{node: node, vn: testConfig(nil).VirtualNodes[0]}, nil)
+	expect(t, r, "VM pods", report.Warn, "too old")
 }
