@@ -16,6 +16,7 @@ import (
 
 	"github.com/prometheus/procfs"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
@@ -91,6 +92,11 @@ func BenchmarkKubelet(b *testing.B) {
 	if len(jobs) > 0 {
 		c.ratio("20 pods with a pause container beside 20 plain Nomad jobs", 1.1, many[paused], jobs)
 	}
+	c.compare("20 pods with memory limits", 1.1, *rounds, func(node string) time.Duration {
+		pod := testbed.Pod(node)
+		pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Mi")}
+		return c.start(pod, 20)
+	})
 	c.compare("20 pods whose image is missing", 1.2, *rounds, func(node string) time.Duration {
 		pod := testbed.Pod(node)
 		pod.Spec.Containers[0].Image = newImage()
