@@ -84,7 +84,10 @@ func (c *inKernel) kernelMounts(d draft, root rootFS) ([]mount, error) {
 		return nil, fmt.Errorf("prepare the sandbox's /tmp: %w", err)
 	}
 	var cwd string
-	return slices.Clone(mounts), errors.Join(d.process.get("cwd", &cwd), checkPaths(root.Path, mounts, cwd))
+	if err := errors.Join(d.process.get("cwd", &cwd), checkPaths(root.Path, mounts, cwd)); err != nil {
+		return nil, err
+	}
+	return c.withQuota(d, slices.Clone(mounts))
 }
 
 // shareOf returns how a mount is shared with the other containers, if it is.

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -26,6 +27,7 @@ func TestSandboxLimitsAreForThePod(t *testing.T) {
 	}
 	p = await(t, kube, create(t, kube, namespace(t, kube), p), sandboxStart, "ready", ready)
 	awaitShell(t, p, "c", "ls /dev/shm | wc -l", "8\n")
+	awaitShell(t, p, "c", "cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us; nproc", fmt.Sprintf("25000\n%d\n", min(runtime.NumCPU(), 2)))
 	startKubectl(t, nil, "-n", p.Namespace, "exec", "p", "-c", "c", "--", "sh", "-c", "echo begun; sleep 600").awaitOutput(t, "begun", time.Minute)
 	got := onClientMachine(t, `of() { grep -E '[:,]'$2'[:,]' /proc/$1/cgroup | cut -d: -f3; }
 		cat /sys/fs/cgroup/cpu$(of $1 cpu)/cpu.cfs_quota_us; call=$(pgrep -P $1 -f 'runsc.* exec '); of $call cpu; of $call memory`,

@@ -92,7 +92,7 @@ func (s *sandbox) boot() error {
 	}
 	create := s.runsc(log, "create", "--bundle", bundle, "--pid-file", pidFile, sandboxID)
 	create.Stdin, create.Stdout = in, out
-	if err := create.Run(); err != nil {
+	if err := createWithCPUs(create, cpusFor(s.CPULimit)); err != nil {
 		return ocilog.Explain(log, err)
 	}
 	if err := connecting.Wait(); err != nil {
