@@ -59,6 +59,8 @@ type ContainerInputs struct {
 	// SubPaths has the value of each subPathExpr, by mount path.
 	SubPaths map[string]Value
 	Size     inputs.Size `json:",omitzero"`
+	// Pod has the shares and limits of all containers together, or is zero.
+	Pod runtimespec.Resources `json:",omitzero"`
 	// ImageVolumes are those that the container mounts, without logins.
 	ImageVolumes []inputs.ImageVolume `json:",omitempty"`
 	// First is true if the container waits for no other one.
@@ -93,6 +95,11 @@ func (b *builder) withInputs(c *container, translate func(*container)) {
 	}
 	in.SharePID, in.Init, in.Namespaces = b.sharesPID(), c.init && !c.sidecar, b.agentNamespaces()
 	in.ImageVolumes, in.First = b.imageVolumes(c), !in.Ephemeral && len(c.runtimeSpec.Rule.After) == 0
+	if len(b.inputs) == 0 {
+		in.Pod = b.podSums()
+	} else {
+		in.Pod = b.inputs[0].Pod
+	}
 	b.inputs = append(b.inputs, *in)
 }
 

@@ -121,6 +121,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	if err != nil {
 		return err
 	}
+	g.Go(a.followCores(ctx))
 	a.adoptFiles()
 	if err := a.startMounts(ctx); err != nil {
 		return err

@@ -16,7 +16,11 @@ func (r *runs) followInputs(name string, run podruns.Run) {
 	allocation, task := assume.SplitContainerName(name)
 	in, err := inputsOf(allocation).Read(task)
 	switch {
-	case err != nil || !in.ImageChanged() && !in.Size.Replaces(run.Size):
+	case err != nil:
+	case !in.ImageChanged() && !in.Size.Replaces(run.Size):
+		if podLags(allocation, &in.Container) {
+			r.followSizes(allocation)
+		}
 	case backsOff:
 		go r.stopSleeper(r.ctx, run.Sleeper)
 	case in.ImageChanged() && !in.Init || in.Size.Restarts(run.Size):

@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
 // resizeRetry is the pause after a resize has failed.
@@ -65,16 +66,37 @@ func (r *runs) followSizes(allocation string) {
 	})
 }
 
+// sizesPod reports whether the pod's cgroup follows the inputs of a container. Those of an ephemeral one get no updates.
+func sizesPod(in *inputs.Container) bool {
+	return !in.Size.IsZero() && !in.Ephemeral && in.Pod != runtimespec.Resources{}
+}
+
+// podLags reports whether the pod has a cgroup with another size than in the inputs of a container.
+func podLags(allocation string, in *inputs.Container) bool {
+	if !sizesPod(in) {
+		return false
+	}
+	now := podcgroup.Size(allocation)
+	return now != runtimespec.Resources{} && now != in.Pod
+}
+
 // resize changes nothing unless all lower memory limits are above the usage. It lowers limits before it raises others.
+// The pod's limits rise first, and drop last.
 func (r *runs) resize(allocation string) error {
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
 	var all []resize
+	var pod runtimespec.Resources
+	settled := true // no container waits for a restart, and all have the inputs of one resize
 	for name, run := range r.runsOf(allocation) {
 		_, task := assume.SplitContainerName(name)
 		in, err := inputsOf(allocation).Read(task)
 		if err != nil {
 			return err
+		}
+		if sizesPod(&in.Container) {
+			pod = cmp.Or(pod, in.Pod)
+			settled = settled && pod == in.Pod && !(run.Running() && in.Size.Restarts(run.Size))
 		}
 		if !run.Running() || !in.Size.Replaces(run.Size) || in.Size.Restarts(run.Size) {
 			continue
@@ -86,6 +108,27 @@ func (r *runs) resize(allocation string) error {
 			}
 		}
 	}
+	if pod == (runtimespec.Resources{}) {
+		return r.resizeContainers(ctx, all)
+	}
+	if settled {
+		if err := podcgroup.CheckMemory(allocation, pod.MemoryLimit); err != nil {
+			return fmt.Errorf("cannot decrease the memory limit of the pod: %w", err)
+		}
+	}
+	if err := podcgroup.Raise(allocation, pod); err != nil {
+		return fmt.Errorf("raise the limits of the pod: %w", err)
+	}
+	if err := r.resizeContainers(ctx, all); err != nil || !settled {
+		return err
+	}
+	if err := podcgroup.Resize(allocation, pod); err != nil {
+		return fmt.Errorf("lower the limits of the pod: %w", err)
+	}
+	return nil
+}
+
+func (r *runs) resizeContainers(ctx context.Context, all []resize) error {
 	slices.SortFunc(all, func(a, b resize) int { return cmp.Compare(a.moreMemory(), b.moreMemory()) })
 	for _, c := range all {
 		to := c.to.Resources

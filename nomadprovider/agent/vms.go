@@ -201,6 +201,7 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 		Log: config.Log, Lifecycle: config.Lifecycle, Address: config.Address, NameServers: config.NameServers,
 		Cgroup: &podcgroup.VM{
 			Allocation: allocation, Parent: os.Getenv("NOMAD_PARENT_CGROUP"), Dir: podfiles.Dir(allocation),
+			Cores: podcgroup.CoresOf(a.Allocations),
 		},
 		Ready: func(ctx context.Context) error {
 			if a.runs.rebooted(name) {

@@ -42,6 +42,8 @@ type call struct {
 	files []*os.File
 	// disconnected is true if the pod's sandbox had no address at the beginning of create.
 	disconnected bool
+	// dockerCgroup is the container's cgroupsPath before [call.joinPodCgroup] has changed it, or empty.
+	dockerCgroup string
 	// unlockClaims undoes [call.lockClaims]. It is nil before that.
 	unlockClaims func()
 }

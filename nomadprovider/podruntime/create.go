@@ -204,7 +204,7 @@ func (c *call) createProgram(d draft) error {
 				return err
 			}
 		}
-		if err := joinPodCgroup(spec, want.Pod, filepath.Base(podAllocation(logs.Allocation, want))); err != nil {
+		if err := c.joinPodCgroup(d); err != nil {
 			return fmt.Errorf("apply the pod's resources: %w", err)
 		}
 		if err := addFileValues(in, want.FileValues, pod, podAllocation(logs.Allocation, want)); err != nil {
@@ -255,6 +255,7 @@ func (c *call) createProgram(d draft) error {
 	if err := c.isolation.created(meta.Name); err != nil {
 		return err
 	}
+	c.warn(c.confineToCores(d))
 	meta.PIDFile, meta.Log = c.pidFile, c.beginLog(want.Log, logs)
 	c.isolation.describe(&meta)
 	c.warn(c.writeMetadata(meta))

@@ -64,7 +64,7 @@ func (c *call) writeHelper(spec, process object, files []mount, memory, processe
 		"gidMappings")
 	c.next = "runc" // no GPU
 	if err := errors.Join(
-		helperProcess(process, args...), spec.set("process", process),
+		helperProcess(process, args...), spec.set("process", process), c.leavePodCgroup(linux),
 		linux.set("namespaces", namespaces), limitHelper(linux, memory, processes), spec.set("linux", linux),
 		spec.set("root", map[string]any{"path": root, "readonly": true}),
 		spec.set("mounts", append([]mount{

@@ -88,9 +88,8 @@ func (c *inKernel) enclose(d draft, _ *pod) error {
 			return errNotYet
 		}
 	}
-	limits, _, err := c.limits(d)
-	if err == nil && d.want.Allocation == "" { // an ephemeral container comes later, maybe with another configuration
-		err = c.keeper.Cgroup().Set(limits)
+	if d.want.Allocation == "" { // an ephemeral container comes later, maybe with another configuration
+		err = c.keeper.Cgroup().LimitCPU(d.want.Kernel.Pod.CPULimit)
 	}
 	spec := filepath.Join(c.bundle, specFile)
 	if err := errors.Join(err, d.spec.write(spec), os.Rename(spec, filepath.Join(c.bundle, ownSpecFile)), withoutCPULimit(d.spec)); err != nil {

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
@@ -95,11 +93,13 @@ func (c *inKernel) admit(d draft, pod *pod) error {
 	return nil
 }
 
-// limits returns those of the keeper's cgroup, and whether a VM has KVM.
+// limits returns those of the keeper's cgroup, and whether a VM has KVM. It precedes [edit], so the environment is still
+// Nomad's, in which a pod cannot set the variable. The boot runs nothing of the pod, so the CPU limit begins only in
+// [inKernel.enclose].
 func (c *inKernel) limits(d draft) (l vmlimits.Limits, kvm bool, err error) {
 	want := d.want.Kernel.Pod
 	l = vmlimits.Limits{Processes: want.Processes, Resources: runtimespec.Resources{
-		CPUShares: want.CPUShares, CPULimit: want.CPULimit, MemoryLimit: want.MemoryMB << 20,
+		CPUShares: want.CPUShares, MemoryLimit: want.MemoryMB << 20,
 	}}
 	var env []string
 	if err = d.process.get("env", &env); c.runsc == "" {
@@ -113,12 +113,11 @@ func (c *inKernel) launch(d draft, pod *pod) (l keeperapi.Launch, err error) {
 	want := d.want.Kernel.Pod
 	l = keeperapi.Launch{
 		Boot: keeperapi.Boot{
-			Pod: want, Offline: d.want.Offline, Runsc: c.runsc, Kernel: c.vmKernel, Callers: podcgroup.OwnProcs(),
+			Pod: want, Offline: d.want.Offline, Runsc: c.runsc, Kernel: c.vmKernel, Callers: d.cores().CallerProcs(),
 		},
-		Allocation: c.keeper.Allocation,
+		Allocation: c.keeper.Allocation, Cores: d.cores(),
 	}
 	l.Limits, l.KVM, err = c.limits(d)
-	l.Limits.CPULimit = 0 // the boot runs nothing of the pod. See [inKernel.enclose]
 	if err := errors.Join(err, d.spec.get("hostname", &l.Hostname), d.process.get("oomScoreAdj", &l.OOMScore)); err != nil {
 		return l, err
 	}

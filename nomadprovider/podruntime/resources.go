@@ -74,20 +74,6 @@ func (h host) setResources(spec, process object, want *runtimespec.Resources) er
 	return errors.Join(err, resources.set("cpu", cpu), linux.set("resources", resources), spec.set("linux", linux))
 }
 
-// joinPodCgroup puts a container below the cgroup of its pod, if the pod has resources of its own.
-func joinPodCgroup(spec object, want *runtimespec.Resources, allocation string) error {
-	if want == nil {
-		return nil
-	}
-	linux, path := object{}, ""
-	if err := errors.Join(spec.get("linux", &linux), linux.get("cgroupsPath", &path)); err != nil {
-		return err
-	}
-	own, _ := os.ReadFile("/proc/self/cgroup") // without it, Join refuses a relative path
-	path, err := podcgroup.Join(allocation, absoluteCgroup(path, string(own)), *want)
-	return errors.Join(err, linux.set("cgroupsPath", path), spec.set("linux", linux))
-}
-
 // maxOpenFiles is the highest soft limit. Some programs allocate memory for each possible file, or close each.
 const maxOpenFiles = 1 << 20
 

@@ -4,7 +4,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -72,6 +71,7 @@ func TestResize(t *testing.T) {
 	wantLimits(t, p, "100000 64", 0)
 	p = resize(t, kube, p, amounts("30m", "40Mi"), amounts("1500m", "128Mi"), "")
 	wantLimits(t, p, "150000 128", 0)
+	awaitPodLimits(t, p, 1500, 128)
 	awaitEvent(t, kube, p, "ResizeCompleted")
 
 	// A limit does not drop below the usage, and nothing else changes meanwhile.
@@ -83,6 +83,7 @@ func TestResize(t *testing.T) {
 	}
 	kubectl(t, "-n", p.Namespace, "exec", p.Name, "--", "rm", "/dev/shm/ballast")
 	wantLimits(t, awaitResize(t, kube, p, ""), "80000 56", 0)
+	awaitPodLimits(t, p, 800, 56)
 
 	// A restart gets the last size that was possible.
 	p = resize(t, kube, p, amounts("30m", "100Ti"), amounts("1", "100Ti"), corev1.PodReasonInfeasible)
@@ -117,6 +118,9 @@ func TestResizePolicy(t *testing.T) {
 	wantLimits(t, p, "200000 64", 0)
 	p = resize(t, kube, p, nil, amounts("2", "96Mi"), "")
 	wantLimits(t, p, "200000 96", 1)
+	awaitPodLimits(t, p, 2000, 96)
+	p = resize(t, kube, p, nil, amounts("1", "48Mi"), "")
+	awaitPodLimits(t, p, 1000, 48)
 
 	p = await(t, kube, create(t, kube, ns, pod("fixed", "", mock, first)), time.Minute, "ready", ready)
 	p = resize(t, kube, p, nil, amounts("2", "64Mi"), corev1.PodReasonInfeasible)
@@ -209,16 +213,7 @@ func TestPodLevelResources(t *testing.T) {
 	if got, _, _ := execIn(t, p, "c", nil, "sh", "-c", "echo $LIMIT"); got != "100\n" || *alloc.Resources.MemoryMB != 70 {
 		t.Errorf("the variable is %q, and Nomad reserves %d MiB", got, *alloc.Resources.MemoryMB)
 	}
-	cgroups := func() (dirs []string) {
-		for _, parents := range []string{"*", "*/*", "*/*/*"} {
-			found, _ := filepath.Glob("/sys/fs/cgroup/" + parents + "/*pod_" + alloc.ID[:8] + "*")
-			dirs = append(dirs, found...)
-		}
-		return dirs
-	}
-	if len(cgroups()) == 0 {
-		t.Error("the pod has no cgroup")
-	}
+	awaitPodLimits(t, p, 1500, 100)
 	buffer := []string{"dd", "if=/dev/zero", "of=/dev/null", "bs=60M", "count=1"}
 	if _, stderr, code := execIn(t, p, "c", nil, buffer...); code != 0 {
 		t.Fatalf("60 MiB do not fit: %s", stderr)
@@ -228,10 +223,5 @@ func TestPodLevelResources(t *testing.T) {
 		t.Errorf("got exit code %d with 120 MiB in the pod, want a kill", code)
 	}
 	remove(t, kube, p, nil)
-	eventually(t, time.Minute, "the cgroup is gone", func() error {
-		if left := cgroups(); len(left) > 0 {
-			return errors.New(strings.Join(left, " "))
-		}
-		return nil
-	})
+	awaitNoPodCgroup(t, p)
 }

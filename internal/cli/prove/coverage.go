@@ -32,6 +32,7 @@ var coverage = map[string]cover{
 	"ExecutorLog":        by("plugin processes"),
 	"LogmonCommand":      by("plugin processes"),
 	"TaskOfLog":          by("plugin processes"),
+	"SharedCores":        by("shared cores"),
 	"PrestartTasks":      by("prestart tasks"),
 	"RestartAll":         by("restart of all tasks"),
 	"PowerButton":        by("VM stop"),

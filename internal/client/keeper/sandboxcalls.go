@@ -26,7 +26,7 @@ func (s *sandbox) call(args ...string) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// callers are the files cgroup.procs of the runtime that has started the keeper. A call of runsc takes megabytes and a
+// callers are the files cgroup.procs of cgroups without the pod's limits. A call of runsc takes megabytes and a
 // tenth of a second before it asks gVisor. That is not the pod's work, so it runs there, as runc does for other pods.
 type callers []*os.File
 

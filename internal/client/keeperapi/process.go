@@ -40,7 +40,7 @@ type Boot struct {
 	Programs, Runtime string
 	// Runsc is the path of gVisor's runtime. Without it, the kernel is a VM.
 	Runsc string
-	// Callers is the [podcgroup.OwnProcs] of the runtime.
+	// Callers is the [podcgroup.Cores.CallerProcs] of the runtime.
 	Callers []string
 	// Kernel is the value of vmpod.Flag.
 	Kernel string
@@ -172,6 +172,7 @@ type Launch struct {
 	Pause    int
 	Limits   vmlimits.Limits
 	OOMScore int
+	Cores    podcgroup.Cores
 }
 
 // Start starts a keeper. It does not wait for the kernel.
@@ -215,7 +216,9 @@ func (l Launch) Start() (k Keeper, err error) {
 	}
 	pid := cmd.Process.Pid
 	k.ID = identify(pid)
-	if err := k.Cgroup().Join(pid); err != nil {
+	cgroup := k.Cgroup()
+	cgroup.Cores = l.Cores
+	if err := cgroup.Join(pid); err != nil {
 		return k, err
 	}
 	score := os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(l.OOMScore)), 0)

@@ -9,8 +9,8 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
 )
 
-// OwnProcs returns the files through which another process joins the cgroups that limit this one's CPU and memory.
-func OwnProcs() (files []string) {
+// ownProcs returns the files through which another process joins the cgroups that limit this one's CPU and memory.
+func ownProcs() (files []string) {
 	text, _ := os.ReadFile("/proc/self/cgroup") // none after an error
 	for line := range strings.Lines(string(text)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)

@@ -1,5 +1,5 @@
-// Package podcgroup keeps the cgroup of a pod with pod-level resources, between Docker's parent cgroup and the
-// containers, and the cgroup of a VM. It supports both versions of cgroups, and both of Docker's cgroup drivers.
+// Package podcgroup keeps the cgroup of a pod with limits, between Docker's parent cgroup and the containers, the
+// cgroup of a VM, and the cores of both. It supports both versions of cgroups, and both of Docker's cgroup drivers.
 package podcgroup
 
 import (
@@ -28,21 +28,35 @@ func Quota(limit int64) int64 { return max(limit*(Period/1000), 1000) }
 // nameFile has the path or the slice of the cgroup, for [Remove].
 func nameFile(allocation string) string { return filepath.Join(podfiles.Dir(allocation), ".cgroup") }
 
-// Join prepares the cgroup of an allocation. It takes the cgroupsPath of a container, and returns the new one.
+// ErrRelative is an error of [Join].
+var ErrRelative = errors.New("set an absolute cgroup-parent in Docker")
+
+// Join prepares the cgroup of an allocation. It takes the cgroupsPath of a container, and returns the new one. It lowers
+// no limit; see [Resize].
 func Join(allocation, container string, r runtimespec.Resources) (string, error) {
 	own := "pod_" + strings.ReplaceAll(allocation, "-", "_") // in a slice, a dash begins another level
-	name, set := path.Join(path.Dir(container), own), setFiles
+	name := path.Join(path.Dir(container), own)
 	joined := path.Join(name, path.Base(container))
 	if slice, scope, systemd := strings.Cut(container, ":"); systemd {
-		name, set = strings.TrimLeft(strings.TrimSuffix(slice, ".slice")+"-"+own+".slice", "-"), setSlice
+		name = strings.TrimLeft(strings.TrimSuffix(slice, ".slice")+"-"+own+".slice", "-")
 		joined = name + ":" + scope
 	} else if !path.IsAbs(container) {
-		return "", fmt.Errorf("the cgroup %q is relative: set an absolute cgroup-parent in Docker", container)
+		return "", fmt.Errorf("the cgroup %q is relative: %w", container, ErrRelative)
 	}
-	if err := os.WriteFile(nameFile(allocation), []byte(name), 0o600); err != nil {
-		return "", err
+	return joined, setSize(allocation, name, r, false)
+}
+
+// cgroupPath returns the path for the content of a [nameFile].
+func cgroupPath(name string) (parents string) {
+	if path.IsAbs(name) {
+		return name
 	}
-	return joined, set(name, r)
+	for i, char := range name {
+		if char == '-' {
+			parents += "/" + name[:i] + ".slice"
+		}
+	}
+	return parents + "/" + name
 }
 
 // setSlice goes through systemd, which would otherwise overwrite the values.
@@ -116,13 +130,26 @@ func Remove(allocation string) error {
 	case err != nil || name == "":
 		return err
 	case !path.IsAbs(name): // systemctl revert would reload all units
-		return errors.Join(systemctl("stop", name), os.RemoveAll("/run/systemd/system.control/"+name+".d"))
+		err = errors.Join(systemctl("stop", name), os.RemoveAll("/run/systemd/system.control/"+name+".d"))
 	}
-	dirs, err := filepath.Glob(filepath.Join(memcgroup.Root, "*", name))
-	for _, dir := range append(dirs, filepath.Join(memcgroup.Root, name)) {
-		if _, missing := os.Stat(dir); missing == nil {
-			err = errors.Join(err, os.Remove(dir))
-		}
+	// With v1, runc has also created it in the hierarchies that systemd does not manage.
+	dirs, _ := filepath.Glob(filepath.Join(memcgroup.Root, "*", cgroupPath(name))) // the pattern is valid
+	for _, dir := range append(dirs, filepath.Join(memcgroup.Root, cgroupPath(name))) {
+		err = errors.Join(err, removeTree(dir))
 	}
 	return err
+}
+
+// removeTree removes a cgroup with those that containers have left below it.
+func removeTree(dir string) error {
+	entries, _ := os.ReadDir(dir) // Remove reports the error
+	for _, e := range entries {
+		if e.IsDir() {
+			_ = removeTree(filepath.Join(dir, e.Name())) // then Remove fails, too
+		}
+	}
+	if err := os.Remove(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }

@@ -29,6 +29,8 @@ type VM struct {
 	Parent string
 	// Dir is a directory that a reboot empties. It has the [placement].
 	Dir string
+	// Cores are those of the client. Only [VM.Join] needs them.
+	Cores Cores
 }
 
 // placement is where a qemu process is. It outlives the agent.
@@ -123,9 +125,9 @@ func (c VM) Join(pid int) error {
 		}
 	}
 	if p.V2 {
-		return enable(strings.TrimPrefix(p.Dirs["cpu"], memcgroup.Root), controllers...)
+		err = enable(strings.TrimPrefix(p.Dirs["cpu"], memcgroup.Root), controllers...)
 	}
-	return nil
+	return errors.Join(err, c.Cores.confineVM(pid, p))
 }
 
 // enable turns on controllers for a cgroup of v2.
@@ -205,6 +207,19 @@ func (c VM) Set(l vmlimits.Limits) error {
 		quota := fmt.Sprint(limit(l.CPULimit > 0, Quota(l.CPULimit), "max"), " ", Period)
 		return errors.Join(err, put(cpu, "cpu.max", quota), put(memory, "memory.max", l.MemoryLimit),
 			putSwap(memory, "memory.swap.max", 0), put(memory, "memory.oom.group", 1))
+	})
+}
+
+// LimitCPU changes only the CPU limit, in millicores, after [VM.Set]. It does nothing for 0.
+func (c VM) LimitCPU(limit int64) error {
+	return c.with(func(p placement) error {
+		switch {
+		case limit <= 0:
+			return nil
+		case p.V2:
+			return put(p.Dirs["cpu"], "cpu.max", Quota(limit))
+		}
+		return put(p.Dirs["cpu"], "cpu.cfs_quota_us", Quota(limit))
 	})
 }
 

@@ -33,6 +33,8 @@ type Container struct {
 	// SubPaths has the expanded subPathExpr by mount path.
 	SubPaths map[string]string `json:"subPaths,omitempty"`
 	Size     Size              `json:"size,omitzero"`
+	// Pod has the shares and limits of all containers together. It is zero if they have no limit in common.
+	Pod runtimespec.Resources `json:"pod,omitzero"`
 	// ImageVolumes are those that the container mounts.
 	ImageVolumes []ImageVolume `json:"imageVolumes,omitempty"`
 	// First is true if the container waits for no other one. Its pull can begin at once.

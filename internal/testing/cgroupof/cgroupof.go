@@ -55,20 +55,25 @@ func (c Cgroup) file(v1, v2 string) string {
 // Limits are the limits of a cgroup. -1 means none.
 type Limits struct{ MilliCPU, MemoryMB, Processes int64 }
 
+func (c Cgroup) number(t testing.TB, v1, v2 string, unit int64) (n int64) {
+	t.Helper()
+	if _, err := fmt.Sscan(read(t, c.file(v1, v2)), &n); err != nil || n < 0 || n > 1<<62 {
+		return -1
+	}
+	return n / unit
+}
+
+// CPUAndMemory reads these two of the [Limits].
+func (c Cgroup) CPUAndMemory(t testing.TB) (milliCPU, memoryMB int64) {
+	t.Helper()
+	return c.number(t, "cpu.cfs_quota_us", "cpu.max", 100), c.number(t, "memory.limit_in_bytes", "memory.max", 1<<20)
+}
+
 // Limits reads the limits.
 func (c Cgroup) Limits(t testing.TB) Limits {
 	t.Helper()
-	number := func(v1, v2 string, unit int64) (n int64) {
-		if _, err := fmt.Sscan(read(t, c.file(v1, v2)), &n); err != nil || n < 0 || n > 1<<62 {
-			return -1
-		}
-		return n / unit
-	}
-	return Limits{
-		MilliCPU:  number("cpu.cfs_quota_us", "cpu.max", 100),
-		MemoryMB:  number("memory.limit_in_bytes", "memory.max", 1<<20),
-		Processes: number("pids.max", "pids.max", 1),
-	}
+	cpu, memory := c.CPUAndMemory(t)
+	return Limits{MilliCPU: cpu, MemoryMB: memory, Processes: c.number(t, "pids.max", "pids.max", 1)}
 }
 
 // Weight returns the CPU shares or the CPU weight.

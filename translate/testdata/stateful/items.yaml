@@ -3,6 +3,9 @@ files:
   - First: true
     Image: db:1
     Log: data_db-0_66666666-6666-4666-8666-666666666666/db
+    Pod:
+      cpuShares: 100
+      memoryLimit: 300941312
     Program:
       Env:
       - Name: CPU

@@ -3,6 +3,10 @@ files:
   - First: true
     Image: registry.example.org/web@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
     Log: shop_web-5d8f-abcde_22222222-2222-4222-8222-222222222222/web
+    Pod:
+      cpuLimit: 500
+      cpuShares: 250
+      memoryLimit: 134217728
     Program:
       Env:
       - Name: CART_PORT
