@@ -142,14 +142,14 @@ func Remove(allocation string) error {
 
 // removeTree removes a cgroup with those that containers have left below it.
 func removeTree(dir string) error {
-	entries, _ := os.ReadDir(dir) // Remove reports the error
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) { // with v1, Remove could report a read-only root instead
+		return nil
+	}
 	for _, e := range entries {
 		if e.IsDir() {
 			_ = removeTree(filepath.Join(dir, e.Name())) // then Remove fails, too
 		}
 	}
-	if err := os.Remove(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return os.Remove(dir)
 }
