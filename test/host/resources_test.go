@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // systemd writes its own values into the cgroups when it reloads, so these tests reload it.
@@ -26,9 +28,9 @@ func awaitResized(t *testing.T) {
 }
 
 func (s *site) testPodCgroup(t *testing.T) {
-	const slices = "find /sys/fs/cgroup /run/systemd/system.control -name '*pod_*.slice*'"
 	s.create(t, "first", "shared")
-	s.await(t, "shared-first", "runs", phase(corev1.PodRunning))
+	p := s.await(t, "shared-first", "runs", phase(corev1.PodRunning))
+	slices := "find /sys/fs/cgroup /run/systemd/system.control -name '*pod_" + translate.AllocID(&p.Status)[:8] + "*.slice*'"
 	got := run(t, onVM("systemctl daemon-reload; cd $("+slices+" | head -n 1); "+
 		"echo $(cat cpu.max memory.max; ls -d docker-*.scope | wc -l)")...)
 	if want := "96000 100000 104857600 2"; strings.TrimSpace(got) != want {
