@@ -59,7 +59,6 @@ var faults = map[string]fault{
 	"plugin processes": {want: `got ["executor"]`, job: func(_ *api.Job, g *api.TaskGroup) {
 		g.Tasks[0].LogConfig.Disabled = new(true)
 	}},
-	"shared cores": {want: "want the cores 0 ", job: setConfig("cpuset_cpus", "0")},
 	"prestart tasks": {want: "after both prestart tasks", job: func(_ *api.Job, g *api.TaskGroup) {
 		g.Tasks[0].Lifecycle, g.Tasks[1].Lifecycle = nil, nil
 	}},

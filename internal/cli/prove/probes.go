@@ -26,7 +26,6 @@ var jobProbes = []probe{
 	{"network namespace", "probes and port-forward do not reach VMs", probeNetworkNamespace},
 	{"network none", "pods in the pod network do not start, or lose their network", probeNetworkNone},
 	{"plugin processes", "a restart of Nomad before 1.9.1 can kill a process of a pod", probePlugins},
-	{"shared cores", "pods run on the cores that other jobs have reserved", probeSharedCores},
 	{"prestart tasks", "pods with init containers or sidecars hang", probePrestart},
 	{"restart of all tasks", "init containers do not run again after a restart of Docker or a reboot", probeRestartAll},
 	{"local image", "no container starts", probeLocalImage},

@@ -133,8 +133,8 @@ func (c Cores) CallerProcs() []string {
 	return ownProcs()
 }
 
-// FindShared chooses Nomad's cpuset among the results of assume.SharedCores. The set is empty if there is none.
-func FindShared(candidates []string) (dir string, shared cpuset.CPUSet) {
+// findShared chooses Nomad's cpuset among the results of assume.SharedCores. The set is empty if there is none.
+func findShared(candidates []string) (dir string, shared cpuset.CPUSet) {
 	for _, name := range candidates {
 		dir = filepath.Join(memcgroup.Root, name)
 		if shared = effective(dir); !shared.IsEmpty() {
@@ -144,11 +144,12 @@ func FindShared(candidates []string) (dir string, shared cpuset.CPUSet) {
 	return dir, shared
 }
 
-// Find makes the result of [FindShared] known to the runtime.
+// Find makes the result of [findShared] known to the runtime.
 func (c Cores) Find(candidates []string) error {
-	dir, shared := FindShared(candidates)
+	dir, shared := findShared(candidates)
 	if shared.IsEmpty() {
-		return fmt.Errorf("none of the cgroups %v has a cpuset: enable that controller, and restart Nomad", candidates)
+		return fmt.Errorf("none of the cgroups %v has a cpuset: enable that controller, and with cgroup v1 begin "+
+			"Nomad's cgroup_parent with a slash", candidates)
 	}
 	if err := os.MkdirAll(string(c), 0o700); err != nil {
 		return err
