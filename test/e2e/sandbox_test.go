@@ -43,6 +43,7 @@ func TestSandbox(t *testing.T) {
 	}
 	for name, test := range map[string]func(t *testing.T, ns string){
 		"server": testSandboxServer, "commands": testSandboxCommands, "example": testSandboxExample,
+		"forward": testSandboxForward,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -54,6 +54,23 @@ func missingSidecar(t *testing.T, ns string, p *corev1.Pod) {
 	remove(t, kube, p, nil)
 }
 
+// A shell that misses its command never counts as started, also if it takes long to find that out.
+//
+//test:lane e2e-pods test-vm-pods
+func TestMisspeltInShell(t *testing.T) {
+	t.Parallel()
+	for name, slow := range map[string]option{"own kernel": ownKernel, "CPU limit": resources(nil, amounts("10m", "64Mi"))} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := create(t, kube, namespace(t, kube), pod("p", "ngnix", slow, restart(corev1.RestartPolicyAlways)))
+			awaitWithoutStart(t, p, func(p *corev1.Pod) bool {
+				s := status(p, "c")
+				return s.RestartCount >= 1 && s.State.Waiting != nil && s.State.Waiting.Reason == "CrashLoopBackOff"
+			})
+		})
+	}
+}
+
 // kubectl reaches a container whose status is "waiting", because its postStart hook still runs.
 func TestReachDuringPostStart(t *testing.T) {
 	t.Parallel()

@@ -34,7 +34,7 @@ type kernel interface {
 	linger() error
 	usage(id string) (podkernel.Usage, error)
 	// dial returns a connection to a port on localhost.
-	dial(port int) (conn *os.File, halfCloses bool, err error)
+	dial(port int) (*os.File, error)
 }
 
 // running is a process in a kernel.
@@ -152,10 +152,9 @@ func (k *keeper) serve(conn keeperapi.Conn) {
 		answer.Usage, err = k.kernel.usage(r.ID)
 	case r.Op == keeperapi.OpDial:
 		var socket *os.File
-		var halfCloses bool
-		if socket, halfCloses, err = k.kernel.dial(r.Port); err == nil {
+		if socket, err = k.kernel.dial(r.Port); err == nil {
 			defer socket.Close()
-			reply(conn, keeperapi.Reply{NoHalfClose: !halfCloses}, nil, socket)
+			reply(conn, keeperapi.Reply{}, nil, socket)
 			return
 		}
 	default:

@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -82,16 +81,15 @@ func (s *sandbox) boot() error {
 	if !s.Offline {
 		connecting.Go(func() error { return vmnet.ConnectSandbox(podNetwork, network) })
 	}
-	in, toHold, inErr := os.Pipe()
-	fromHold, out, outErr := os.Pipe()
-	s.first.to, s.first.from = toHold, fromHold
-	defer closeAll(in, out)
-	if err := errors.Join(inErr, outErr, s.showMemory(), os.MkdirAll(bundle+"/root", 0o755),
+	line, holdsLine, lineErr := fdsock.Pair(unix.SOCK_STREAM)
+	s.first.line = line
+	defer closeAll(holdsLine.File)
+	if err := errors.Join(lineErr, s.showMemory(), os.MkdirAll(bundle+"/root", 0o755),
 		writeJSON(bundle+"/config.json", s.holdSpec(bundle+"/root", network))); err != nil {
 		return err
 	}
 	create := s.runsc(log, "create", "--bundle", bundle, "--pid-file", pidFile, sandboxID)
-	create.Stdin, create.Stdout = in, out
+	create.Stdin, create.Stdout = holdsLine.File, holdsLine.File
 	if err := createWithCPUs(create, cpusFor(s.CPULimit)); err != nil {
 		return ocilog.Explain(log, err)
 	}
@@ -242,26 +240,11 @@ func (s *sandbox) usage(id string) (podkernel.Usage, error) {
 	return podkernel.Usage{CPU: event.Data.CPU.Usage.Total, Memory: memory, WorkingSet: memory}, err
 }
 
-func (s *sandbox) dial(port int) (conn *os.File, halfCloses bool, err error) {
-	if err := s.first.ping(); err != nil {
-		return nil, false, err
-	}
-	dir, err := os.MkdirTemp("/tmp", "forward")
+// dial does not use runsc's port-forward, which loses the data for a slow reader, and can make gVisor panic.
+func (s *sandbox) dial(port int) (*os.File, error) {
+	conn, err := s.first.open(standin.Dial, port, gvisor.Timeout)
 	if err != nil {
-		return nil, false, err
+		return nil, fmt.Errorf("connect to port %d: %w", port, err)
 	}
-	defer os.RemoveAll(dir)
-	l, err := fdsock.Listen(dir+"/socket", unix.SOCK_STREAM)
-	if err != nil {
-		return nil, false, err
-	}
-	defer l.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), gvisor.Timeout)
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { l.Close() })()
-	if err := s.container(sandboxID).Forward(ctx, dir+"/socket", port); err != nil {
-		return nil, false, err
-	}
-	socket, err := l.Accept()
-	return socket.File, false, err
+	return conn, nil
 }

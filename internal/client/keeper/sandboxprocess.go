@@ -1,7 +1,9 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"os/exec"
@@ -11,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
@@ -94,8 +97,21 @@ func (p *sandboxProcess) joinTerminal(console fdsock.Socket, stdio [3]*os.File) 
 	}
 }
 
-// gVisor loads the program before it reports the start.
-func (*sandboxProcess) confirmed() bool { return true }
+// confirmed lets the first container watch the program, because runsc reports an exit only after its cleanup.
+func (p *sandboxProcess) confirmed() bool {
+	if p.isCommand() {
+		return true
+	}
+	var pids []int
+	out, err := p.sandbox.call("ps", "--format", "json", p.id)
+	if cmp.Or(err, json.Unmarshal(out, &pids)) != nil || len(pids) == 0 {
+		go p.signal(unix.SIGKILL) // it has ended, unless the call has failed for another reason
+		return false
+	}
+	conn, err := p.sandbox.first.open(standin.Await, slices.Min(pids), bootLimit) // the runtime's limit is shorter
+	closeAll(conn)
+	return err == nil
+}
 
 // signal ignores errors, because the process can have ended.
 func (p *sandboxProcess) signal(s unix.Signal) {

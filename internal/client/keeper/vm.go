@@ -126,10 +126,10 @@ func (v *vm) usage(id string) (u podkernel.Usage, err error) {
 	return out.usage(uint64(v.MemoryMB) << 20)
 }
 
-func (v *vm) dial(port int) (conn *os.File, halfCloses bool, err error) {
+func (v *vm) dial(port int) (*os.File, error) {
 	own, other, err := fdsock.Pair(unix.SOCK_STREAM)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	late := time.AfterFunc(answerLimit, cancel)
@@ -137,9 +137,9 @@ func (v *vm) dial(port int) (conn *os.File, halfCloses bool, err error) {
 	_, _, err = v.begin(ctx, guestapi.Request{Op: guestapi.OpDial, Port: port}, guestconn.Streams{In: own, Out: own},
 		func() { cancel(); own.Close() })
 	if err != nil {
-		return nil, false, errors.Join(err, other.Close())
+		return nil, errors.Join(err, other.Close())
 	}
-	return other.File, true, nil
+	return other.File, nil
 }
 
 // afterSign passes on the output of a request, except for its first byte.

@@ -70,7 +70,7 @@ type Reply struct {
 	OOMKilled bool            `json:"oomKilled,omitempty"`
 	Empty     bool            `json:"empty,omitempty"`
 	Usage     podkernel.Usage `json:"usage,omitzero"`
-	// NoHalfClose is true if the socket of OpDial loses the answer after the end of its input.
+	// NoHalfClose is true if the socket of OpDial loses the answer after the end of its input, as with an earlier keeper.
 	NoHalfClose bool `json:"noHalfClose,omitempty"`
 }
 

@@ -2,14 +2,12 @@
 package standin
 
 import (
-	"io"
 	"os"
 	"os/signal"
 	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 
 // The arguments that select [Run] and [Hold].
@@ -41,23 +39,4 @@ func Run() int {
 		return killed
 	}
 	return end.Code
-}
-
-// The requests for [Hold]. Linger waits until the pod's data is sent.
-const Ping, Linger = 'p', '\n'
-
-// Hold is the first process in gVisor, which lives as long as this one. It answers each byte of input with a byte.
-func Hold() int {
-	signal.Ignore() // this also reaps the orphans of containers that share their processes
-	for b := make([]byte, 1); ; {
-		if _, err := io.ReadFull(os.Stdin, b); err != nil {
-			return 1
-		}
-		if b[0] == Linger {
-			podkernel.AwaitSent()
-		}
-		if _, err := os.Stdout.Write(b); err != nil {
-			return 1
-		}
-	}
 }

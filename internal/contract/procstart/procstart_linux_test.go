@@ -28,9 +28,16 @@ func fork(t *testing.T, script string) (pid int, start func() error) {
 }
 
 func TestAwait(t *testing.T) {
-	for script, want := range map[string]error{"exec sleep 600": nil, "exec /dev/null": ErrEnded, "exit 0": ErrEnded} {
+	// It works for some 50 ms without a pause.
+	const works = "i=0; while [ $i -lt 30000 ]; do i=$((i+1)); done"
+	for script, want := range map[string]error{
+		"exec sleep 600": nil, "exec /dev/null": ErrEnded, "exit 0": ErrEnded,
+		"exec sh -c 'while :; do :; done'":   nil,
+		"exec sh -c '" + works + "'":         ErrEnded,
+		"exec sh -c '(" + works + "); exit'": ErrEnded,
+	} {
 		pid, start := fork(t, script)
-		if err := Await(pid, 2*Settle); err == nil || errors.Is(err, ErrEnded) {
+		if err := Await(pid, 5*pause); err == nil || errors.Is(err, ErrEnded) {
 			t.Errorf("%s: got %v for a process that has not been started", script, err)
 		}
 		if err := errors.Join(start(), Await(pid, time.Minute)); !errors.Is(err, want) {

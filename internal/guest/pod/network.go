@@ -78,16 +78,12 @@ func addRoute(socket int, r podkernel.Route) error {
 	return nil
 }
 
-// dial implements [guestapi.OpDial]. Like containerd, it tries IPv6 if IPv4 fails.
+// dial implements [guestapi.OpDial].
 func dial(call server.Call, port int) error {
-	fd, err := connect(unix.AF_INET, &unix.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}})
+	conn, err := fdsock.DialLocal(port)
 	if err != nil {
-		var err6 error
-		if fd, err6 = connect(unix.AF_INET6, &unix.SockaddrInet6{Port: port, Addr: [16]byte{15: 1}}); err6 != nil {
-			return fmt.Errorf("connect to port %d: %w", port, err)
-		}
+		return fmt.Errorf("connect to port %d: %w", port, err)
 	}
-	conn := fdsock.Adopt(fd)
 	defer conn.Close()
 	go func() {
 		if call.CopyInput(conn) == nil {
@@ -101,15 +97,4 @@ func dial(call server.Call, port int) error {
 	}
 	_, err = io.Copy(call, struct{ io.Reader }{conn})
 	return err
-}
-
-func connect(family int, to unix.Sockaddr) (int, error) {
-	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return -1, err
-	}
-	if err := unix.Connect(fd, to); err != nil {
-		return -1, errors.Join(err, unix.Close(fd))
-	}
-	return fd, nil
 }
