@@ -46,7 +46,8 @@ spec:
             [dyn(object).spec.template] + dyn(object).spec.?volumeClaimTemplates.orValue([]) :
           has(dyn(object).spec.jobTemplate) ?
             [dyn(object).spec.jobTemplate, dyn(object).spec.jobTemplate.spec.template] : [])).exists(o,
-        has(o.spec) && (has(o.spec.runtimeClassName) || o.spec.?affinity.?nodeAffinity.hasValue() ||
+        has(o.scheduling) || has(o.allowedTopologies) ||
+        has(o.spec) && (has(o.spec.runtimeClassName) || has(o.spec.affinity) || has(o.spec.nodeAffinity) ||
           o.spec.?volumes.orValue([]).exists(v, has(v.ephemeral)) ||
           o.spec.?tolerations.orValue([]).exists(t, t.?key.orValue("").matches("(?i)nomad|kubelet")) ||
           o.spec.?topologySpreadConstraints.orValue([]).exists(c, c.topologyKey.matches("(?i)nomad|kubelet"))) ||
@@ -85,12 +86,35 @@ spec:
         dyn(variables.spec).?volumes.orValue([]).map(v, has(v.ephemeral),
           [dyn(variables.path + "spec.volumes[" + v.name + "].ephemeral.volumeClaimTemplate."),
           dyn("PersistentVolumeClaim"), v.ephemeral.volumeClaimTemplate])
-    - name: terms
+    # The node affinity is [path, terms].
+    - name: affinity
       expression: >-
-        dyn(variables.spec).?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution
-          .?nodeSelectorTerms.orValue([]) +
-        dyn(variables.spec).?affinity.?nodeAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([])
-          .map(p, p.preference)
+        request.kind.kind == "PersistentVolume" ?
+          [dyn("spec.nodeAffinity"), dyn(object).spec.?nodeAffinity.?required.?nodeSelectorTerms.orValue([])] :
+        [dyn(variables.path + "spec.affinity.nodeAffinity"),
+          dyn(dyn(variables.spec).?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution
+            .?nodeSelectorTerms.orValue([]) +
+          dyn(variables.spec).?affinity.?nodeAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([])
+            .map(p, p.preference))]
+    # Each part with a nodeSelector and tolerations is [path, part].
+    - name: selecting
+      expression: >-
+        request.kind.kind == "RuntimeClass" ? [[dyn("scheduling."), dyn(object).?scheduling.orValue({})]] :
+        variables.path == "-" ? [] : [[dyn(variables.path + "spec."), dyn(variables.spec)]]
+    # Each field with the labels of a Node is [path, keys].
+    - name: selectors
+      expression: >-
+        variables.selecting.map(p, [dyn(p[0] + "nodeSelector"), p[1].?nodeSelector.orValue({})]) +
+        (variables.path == "-" ? [] : [[dyn(variables.path + "spec.topologySpreadConstraints"),
+          dyn(dyn(variables.spec).?topologySpreadConstraints.orValue([]).map(c, c.topologyKey))]]) +
+        variables.affinity[1].map(t,
+          [variables.affinity[0], dyn(t.?matchExpressions.orValue([]).map(e, e.key))]) +
+        ["podAffinity", "podAntiAffinity"].map(name, name in dyn(variables.spec).?affinity.orValue({}),
+          [dyn(variables.path + "spec.affinity." + name), dyn([dyn(variables.spec).affinity[name]].map(a,
+            a.?requiredDuringSchedulingIgnoredDuringExecution.orValue([]).map(t, t.topologyKey) +
+            a.?preferredDuringSchedulingIgnoredDuringExecution.orValue([]).map(p, p.podAffinityTerm.topologyKey))[0])]) +
+        dyn(object).?allowedTopologies.orValue([]).map(t,
+          [dyn("allowedTopologies"), dyn(t.?matchLabelExpressions.orValue([]).map(e, e.key))])
     # Each field with keys is [path, kind, field, keys]. The keys of labels and annotations are a map.
     - name: spots
       expression: >-
@@ -98,15 +122,9 @@ spec:
           [dyn(p[0] + "metadata.labels"), p[1], dyn("labels"), p[2].?metadata.?labels.orValue({})]) +
         variables.parts.map(p,
           [dyn(p[0] + "metadata.annotations"), p[1], dyn("annotations"), p[2].?metadata.?annotations.orValue({})]) +
-        (variables.path == "-" ? [] :
-          [[dyn(variables.path + "spec.nodeSelector"), dyn("Pod"), dyn("nodeSelector"),
-            dyn(variables.spec).?nodeSelector.orValue({})],
-          [dyn(variables.path + "spec.tolerations"), dyn("Pod"), dyn("tolerations"),
-            dyn(dyn(variables.spec).?tolerations.orValue([]).map(t, t.?key.orValue("")))],
-          [dyn(variables.path + "spec.topologySpreadConstraints"), dyn("Pod"), dyn("nodeSelector"),
-            dyn(dyn(variables.spec).?topologySpreadConstraints.orValue([]).map(c, c.topologyKey))]] +
-          dyn(variables.terms).map(t, [dyn(variables.path + "spec.affinity.nodeAffinity"), dyn("Pod"),
-            dyn("nodeSelector"), dyn(t.?matchExpressions.orValue([]).map(e, e.key))]))
+        variables.selectors.map(s, [s[0], dyn("Pod"), dyn("nodeSelector"), s[1]]) +
+        variables.selecting.map(p, [dyn(p[0] + "tolerations"), dyn("Pod"), dyn("tolerations"),
+          dyn(p[1].?tolerations.orValue([]).map(t, t.?key.orValue("")))])
     # BEGIN generated from internal/contract/names by: go test ./test/docs -run Names -update
     - name: names
       expression: >-

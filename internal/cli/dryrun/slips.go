@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	nodev1 "k8s.io/api/node/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/slips"
@@ -36,7 +37,11 @@ func (m *manifests) checkNames(kind string, o metav1.Object) {
 
 // checkOtherNames is checkNames for a kind that the command does not decode.
 func (m *manifests) checkOtherNames(kind string, doc []byte) {
-	if kind != "" && !slices.Contains(copyingKinds, kind) {
+	if kind == "RuntimeClass" {
+		var o struct{ Scheduling *nodev1.Scheduling }
+		_ = json.Unmarshal(doc, &o) // it reads on after a value of the wrong type
+		m.checkNames(kind, &nodev1.RuntimeClass{ObjectMeta: metadataIn(doc), Scheduling: o.Scheduling})
+	} else if kind != "" && !slices.Contains(copyingKinds, kind) {
 		m.checkNames(kind, new(metadataIn(doc)))
 	}
 }

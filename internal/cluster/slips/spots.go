@@ -6,6 +6,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	nodev1 "k8s.io/api/node/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/names"
@@ -62,6 +64,7 @@ func newSubject(kind string, object metav1.Object) *subject {
 		s.pod, s.path = &o.Template, o.Path
 	default:
 		s.addMetadata("", kind, o)
+		s.addRulesForPods(o)
 		return s
 	}
 	if s.path != "" {
@@ -93,36 +96,89 @@ func (s *subject) addMetadata(path, kind string, o metav1.Object) {
 	add(names.Annotations, o.GetAnnotations(), template.Annotations)
 }
 
+// addRule adds a field whose keys are the labels or taints of a Node. The caller fills the result.
+func (s *subject) addRule(path, field string) map[string]string {
+	keys := map[string]string{}
+	s.spots = append(s.spots, spot{path: path, place: names.Place{Kind: names.Pod, Field: field}, keys: keys})
+	return keys
+}
+
+func (s *subject) addSelector(path string, nodeSelector map[string]string, tolerations []corev1.Toleration) {
+	selected, tolerated := s.addRule(path+"nodeSelector", names.Selector), s.addRule(path+"tolerations", names.Tolerations)
+	for key := range nodeSelector {
+		selected[key] = ""
+	}
+	for _, t := range tolerations {
+		tolerated[t.Key] = ""
+	}
+}
+
+func (s *subject) addNodeAffinity(path string, required *corev1.NodeSelector, preferred []corev1.PreferredSchedulingTerm) {
+	var terms []corev1.NodeSelectorTerm
+	if required != nil {
+		terms = append(terms, required.NodeSelectorTerms...)
+	}
+	for _, p := range preferred {
+		terms = append(terms, p.Preference)
+	}
+	keys := s.addRule(path, names.Selector)
+	for _, term := range terms {
+		for _, e := range term.MatchExpressions {
+			keys[e.Key] = ""
+		}
+	}
+}
+
+func (s *subject) addPodAffinity(path string, a *corev1.PodAffinity) {
+	if a == nil {
+		return
+	}
+	keys := s.addRule(path, names.Selector)
+	for _, term := range a.RequiredDuringSchedulingIgnoredDuringExecution {
+		keys[term.TopologyKey] = ""
+	}
+	for _, p := range a.PreferredDuringSchedulingIgnoredDuringExecution {
+		keys[p.PodAffinityTerm.TopologyKey] = ""
+	}
+}
+
 func (s *subject) addScheduling(spec *corev1.PodSpec) {
-	add := func(path, field string) map[string]string {
-		keys := map[string]string{}
-		s.spots = append(s.spots, spot{path: s.path + path, place: names.Place{Kind: names.Pod, Field: field}, keys: keys})
-		return keys
-	}
-	selector, tolerations := add("spec.nodeSelector", names.Selector), add("spec.tolerations", names.Tolerations)
-	spread, affinity := add("spec.topologySpreadConstraints", names.Selector), add("spec.affinity.nodeAffinity", names.Selector)
-	for key := range spec.NodeSelector {
-		selector[key] = ""
-	}
-	for _, t := range spec.Tolerations {
-		tolerations[t.Key] = ""
-	}
+	path := s.path + "spec."
+	s.addSelector(path, spec.NodeSelector, spec.Tolerations)
+	spread := s.addRule(path+"topologySpreadConstraints", names.Selector)
 	for _, c := range spec.TopologySpreadConstraints {
 		spread[c.TopologyKey] = ""
 	}
-	if spec.Affinity == nil || spec.Affinity.NodeAffinity == nil {
+	if spec.Affinity == nil {
 		return
 	}
-	var terms []corev1.NodeSelectorTerm
-	if required := spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution; required != nil {
-		terms = append(terms, required.NodeSelectorTerms...)
+	if a := spec.Affinity.NodeAffinity; a != nil {
+		s.addNodeAffinity(path+"affinity.nodeAffinity",
+			a.RequiredDuringSchedulingIgnoredDuringExecution, a.PreferredDuringSchedulingIgnoredDuringExecution)
 	}
-	for _, preferred := range spec.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
-		terms = append(terms, preferred.Preference)
-	}
-	for _, term := range terms {
-		for _, e := range term.MatchExpressions {
-			affinity[e.Key] = ""
+	s.addPodAffinity(path+"affinity.podAffinity", spec.Affinity.PodAffinity)
+	s.addPodAffinity(path+"affinity.podAntiAffinity", (*corev1.PodAffinity)(spec.Affinity.PodAntiAffinity))
+}
+
+// addRulesForPods adds the fields with which an object without a pod chooses the Nodes of the pods that use it.
+func (s *subject) addRulesForPods(object metav1.Object) {
+	switch o := object.(type) {
+	case *nodev1.RuntimeClass:
+		scheduling := cmp.Or(o.Scheduling, &nodev1.Scheduling{})
+		s.addSelector("scheduling.", scheduling.NodeSelector, scheduling.Tolerations)
+	case *corev1.PersistentVolume:
+		if a := o.Spec.NodeAffinity; a != nil {
+			s.addNodeAffinity("spec.nodeAffinity", a.Required, nil)
+		}
+	case *storagev1.StorageClass:
+		if len(o.AllowedTopologies) == 0 {
+			return
+		}
+		keys := s.addRule("allowedTopologies", names.Selector)
+		for _, term := range o.AllowedTopologies {
+			for _, e := range term.MatchLabelExpressions {
+				keys[e.Key] = ""
+			}
 		}
 	}
 }

@@ -191,6 +191,95 @@ spec:
 #> spec.affinity.nodeAffinity[@KVM] is not on our Nodes: did you mean @kvm?
 #> spec.affinity.nodeAffinity[@provider] is not on our Nodes: move it to spec.tolerations
 ---
+# A required pod affinity, and a preferred anti-affinity.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: never
+spec:
+  containers: [{name: c, image: a}]
+  affinity:
+    podAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - {topologyKey: nomad-kubelet.io/clientid, labelSelector: {matchLabels: {a: b}}}
+        - {topologyKey: nomad-kubelet.io/client, labelSelector: {matchLabels: {a: b}}}
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - {weight: 1, podAffinityTerm: {topologyKey: nomad-kubelet.io/clientid, labelSelector: {matchLabels: {a: b}}}}
+#> spec.affinity.podAffinity[@clientid] is not on our Nodes: did you mean @client-id?
+#> spec.affinity.podAntiAffinity[@clientid] is not on our Nodes: did you mean @client-id?
+---
+# The reverse, in a template. The anti-affinity would separate no replicas.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: never
+spec:
+  selector: {matchLabels: {a: b}}
+  template:
+    metadata: {labels: {a: b}}
+    spec:
+      containers: [{name: c, image: a}]
+      affinity:
+        podAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - {weight: 1, podAffinityTerm: {topologyKey: nomad-kubelet.io/clientid, labelSelector: {matchLabels: {a: b}}}}
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - {topologyKey: nomad-kubelet.io/clientid, labelSelector: {matchLabels: {a: b}}}
+            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {a: b}}}
+#> spec.template.spec.affinity.podAffinity[@clientid] is not on our Nodes: did you mean @client-id?
+#> spec.template.spec.affinity.podAntiAffinity[@clientid] is not on our Nodes: did you mean @client-id?
+---
+# The scheduling of a RuntimeClass.
+apiVersion: node.k8s.io/v1
+kind: RuntimeClass
+metadata:
+  name: never
+handler: a
+scheduling:
+  nodeSelector: {nomad-kubelet.io/nodepool: a, runtime.nomad-kubelet.io/never: "true", nomad-kubelet.io/provider: nomad}
+  tolerations: [{key: nomad-kubelet.io/providers, operator: Exists}, {key: nomad-kubelet.io/empty, operator: Exists}]
+#> scheduling.nodeSelector[@nodepool] is not on our Nodes: did you mean @node-pool?
+#> scheduling.nodeSelector[@provider] is not on our Nodes: move it to scheduling.tolerations
+#> scheduling.tolerations[@providers] is not on our Nodes: did you mean @provider?
+---
+# A RuntimeClass without scheduling.
+apiVersion: node.k8s.io/v1
+kind: RuntimeClass
+metadata:
+  name: never
+  labels: {nomad-kubelet.io/node-pool: a}
+handler: a
+#> metadata.labels[@node-pool] has no effect: move it to scheduling.nodeSelector
+---
+# The topologies of a StorageClass.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: never
+provisioner: example.org/a
+allowedTopologies:
+  - matchLabelExpressions: [{key: nomad-kubelet.io/site, values: [a]}]
+  - matchLabelExpressions: [{key: nomad-kubelet.io/nodepool, values: [a]}]
+#> allowedTopologies[@nodepool] is not on our Nodes: did you mean @node-pool?
+---
+# The node affinity of a volume.
+apiVersion: v1
+kind: PersistentVolume
+metadata:
+  name: never
+spec:
+  accessModes: [ReadWriteOnce]
+  capacity: {storage: 1Gi}
+  hostPath: {path: /a}
+  nodeAffinity:
+    required:
+      nodeSelectorTerms:
+        - matchExpressions: [{key: nomad-kubelet.io/client-id, operator: Exists}]
+        - matchExpressions: [{key: nomad-kubelet.io/clientid, operator: Exists}]
+#> spec.nodeAffinity[@clientid] is not on our Nodes: did you mean @client-id?
+---
 # Without the prefix in a template.
 apiVersion: apps/v1
 kind: Deployment
