@@ -331,7 +331,8 @@ spec:
           "id": dyn(f.key.startsWith("nomad-kubelet.io/") ? f.key : f.key.find("^[^/]*/")),
           "last": dyn(f.key.find("[^/]*$")),
           "ours": dyn(f.key.matches("(?i)^([^/]*[.])?nomad-kubelet[.]io/")),
-          "near": dyn(f.key.matches("(?i)^([^/]*[.])?(nomad[-_.]?k|n[omad]{3,5}[-_.]?kubelet)([^/]*/|.*[.]io.)"))}))
+          "near": dyn(!f.key.startsWith("nomad-kubelet.io/") && f.key.matches(
+            "(?i)^([^/]*[.])?([^.]{1,3}mad|n[^.]{1,3}ad|no[^.]{1,3}d|nom[^.]{1,3})[-_.]?(kub[^.]{1,4}|kubel[^.]{3}|ku[^.]{2,3}let|[^.]{2,4}elet)(([.]k8s|[.]kubernetes)?[.]?[^./]{0,5}/|[.]io[^/]+$)"))}))
     - name: wrong
       expression: >-
         variables.described.map(list, list.filter(f,
@@ -350,8 +351,8 @@ spec:
         variables.wrong.map(list, list.map(f, {"f": dyn(f), "meant": dyn(
           f.id in variables.names ? [f.id] :
           !f.ours && !f.near ?
-            ["nomad-kubelet.io/" + (f.key.startsWith("nomad") ? f.last : f.key)].filter(id, id in variables.names &&
-              variables.names[id].bare.exists(p, [f.place.replace("workload", "Pod")].exists(place,
+            ["nomad-kubelet.io/" + (f.key.matches("^(nomad|kubelet)([.]io)?/") ? f.last : f.key)]
+              .filter(id, id in variables.names && variables.names[id].bare.exists(p, [f.place.replace("workload", "Pod")].exists(place,
                 p == place || p == place + " with the value " + f.value ||
                 p == place + " with the value <beside run>" &&
                 ["run", "nomad-kubelet.io/run"].exists(r, f.keys[?r].orValue("") in ["always", "sandbox"])))) :

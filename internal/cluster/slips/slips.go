@@ -39,8 +39,15 @@ func (s Slip) String() string { return s.Field + " " + s.Effect + ": " + s.Fix }
 const noEffect = "has no effect"
 
 var (
-	ourPrefix  = regexp.MustCompile(`(?i)^([^/]*[.])?nomad-kubelet[.]io/`)
-	nearPrefix = regexp.MustCompile(`(?i)^([^/]*[.])?(nomad[-_.]?k|n[omad]{3,5}[-_.]?kubelet)([^/]*/|.*[.]io.)`)
+	ourPrefix = regexp.MustCompile(`(?i)^([^/]*[.])?nomad-kubelet[.]io/`)
+	// nearPrefix allows a wrong, missing, extra or swapped letter in each word. [mayBeOurs] requires that one word is
+	// right. A longer ending makes it the domain of somebody else, unless that is Kubernetes.
+	nearPrefix = regexp.MustCompile(`(?i)^([^/]*[.])?` +
+		`([^.]{1,3}mad|n[^.]{1,3}ad|no[^.]{1,3}d|nom[^.]{1,3})[-_.]?` +
+		`(kub[^.]{1,4}|kubel[^.]{3}|ku[^.]{2,3}let|[^.]{2,4}elet)` +
+		`(([.]k8s|[.]kubernetes)?[.]?[^./]{0,5}/|[.]io[^/]+$)`)
+	// halfPrefix has only one of the words. It counts as no prefix.
+	halfPrefix = regexp.MustCompile(`^(nomad|kubelet)([.]io)?/`)
 )
 
 // In returns the slips of an object. vms are the RuntimeClasses that select a VM.
@@ -124,7 +131,7 @@ func (at spot) has(key string) bool {
 // withoutPrefix returns the name that a key is without our prefix, or nil. Others use such keys, too, so the place and
 // the value must be ours.
 func (at spot) withoutPrefix(key, value string) *names.Name {
-	if strings.HasPrefix(key, "nomad") {
+	if halfPrefix.MatchString(key) {
 		key = lastPart(key)
 	}
 	name, place := names.All()[names.Prefix+key], at.place

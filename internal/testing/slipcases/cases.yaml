@@ -126,6 +126,67 @@ spec:
 #> metadata.annotations[nomad-kubelet.io.vm-ready] has no effect: did you mean @vm-ready?
 #> metadata.annotations[vm.nomad-kubelet.io/root-volume] has no effect: did you mean @vm-root-volume?
 ---
+# With each of these prefixes, untrusted code would keep its network.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: never
+  annotations:
+    nomd-kubelet.io/sandbox-network: none
+    nomas-kubelet.io/sandbox-network: none
+    momad-kubelet.io/sandbox-network: none
+    normad-kubelet.io/sandbox-network: none
+    omad-kubelet.io/sandbox-network: none
+    onmad-kubelet.io/sandbox-network: none
+    nomad-cubelet.io/sandbox-network: none
+    nomad-ubelet.io/sandbox-network: none
+    nomad-kubectl.io/sandbox-network: none
+    nomad-kubelet.oi/sandbox-network: none
+    nomad-kubelet-io/sandbox-network: none
+    nomad-kubelet.k8s.io/sandbox-network: none
+    nomad.io/sandbox-network: none
+    nomad/sandbox-network: none
+    kubelet.io/sandbox-network: none
+spec:
+  containers: [{name: c, image: a}]
+#> metadata.annotations[nomd-kubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomas-kubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[momad-kubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[normad-kubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[omad-kubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[onmad-kubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad-cubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad-ubelet.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad-kubectl.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad-kubelet.oi/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad-kubelet-io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad-kubelet.k8s.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad.io/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[nomad/sandbox-network] has no effect: write @sandbox-network
+#> metadata.annotations[kubelet.io/sandbox-network] has no effect: write @sandbox-network
+---
+# The domains of others. A warning would fail kubectl apply --warnings-as-errors.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: never
+  annotations:
+    nomad-k8s.example.com/region: a
+    nomad-kafka.example.com/client: a
+    nomad-kafka.example.com/constraints: a
+    nomad-kafka.io/client: a
+    nomad-k8s.io/region: a
+    nomad-kubeflow.io/site: a
+    nomad-kubelet.example.com/client: a
+    nomad-kubelet.io.example.com/client: a
+    nomad.example.com/constraints: a
+    my-nomad-kubelet.io/client: a
+    virtual-kubelet.io/provider: a
+    kubelet.kubernetes.io/node: a
+spec:
+  containers: [{name: c, image: a}]
+  nodeSelector: {nomad-k8s.example.com/region: a}
+---
 # An exported pod, with what we have written.
 apiVersion: v1
 kind: Pod
