@@ -286,6 +286,27 @@ spec:
         "nomad-kubelet.io/vm-user-data": "^vmuserdata$",
         "nomad-kubelet.io/vm-user-data-from": "^vmuserdatafrom$",
         "runtime.nomad-kubelet.io/": "^runtime$"}
+    - name: longer
+      expression: >-
+        {"nomad-kubelet.io/network in Namespace's annotations": ["nomad-kubelet.io/network-policies"],
+        "nomad-kubelet.io/network in Namespace's labels": ["nomad-kubelet.io/network-policies"],
+        "nomad-kubelet.io/network in Pod's annotations": ["nomad-kubelet.io/sandbox-network","nomad-kubelet.io/vm-network"],
+        "nomad-kubelet.io/network in Pod's labels": ["nomad-kubelet.io/sandbox-network","nomad-kubelet.io/vm-network"],
+        "nomad-kubelet.io/network in workload's annotations": ["nomad-kubelet.io/sandbox-network","nomad-kubelet.io/vm-network"],
+        "nomad-kubelet.io/network in workload's labels": ["nomad-kubelet.io/sandbox-network","nomad-kubelet.io/vm-network"],
+        "nomad-kubelet.io/node in Pod's nodeSelector": ["nomad-kubelet.io/node-class","nomad-kubelet.io/node-pool","nomad-kubelet.io/virtual-node"],
+        "nomad-kubelet.io/sandbox in Pod's annotations": ["nomad-kubelet.io/sandbox-network"],
+        "nomad-kubelet.io/sandbox in Pod's labels": ["nomad-kubelet.io/sandbox-network"],
+        "nomad-kubelet.io/sandbox in workload's annotations": ["nomad-kubelet.io/sandbox-network"],
+        "nomad-kubelet.io/sandbox in workload's labels": ["nomad-kubelet.io/sandbox-network"],
+        "nomad-kubelet.io/vm-cpu in Pod's annotations": ["nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in Pod's labels": ["nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in workload's annotations": ["nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in workload's labels": ["nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/volume in Pod's annotations": ["nomad-kubelet.io/vm-root-volume"],
+        "nomad-kubelet.io/volume in Pod's labels": ["nomad-kubelet.io/vm-root-volume"],
+        "nomad-kubelet.io/volume in workload's annotations": ["nomad-kubelet.io/vm-root-volume"],
+        "nomad-kubelet.io/volume in workload's labels": ["nomad-kubelet.io/vm-root-volume"]}
     - name: ofVMs
       expression: >-
         ["nomad-kubelet.io/image-checksum",
@@ -376,15 +397,17 @@ spec:
           .filter(g, g.f.ours || g.id != "" && !(g.id in g.f.keys) && !(g.id in g.f.template))
           .map(g, g.f.path + "[" + g.f.key + "] " + (g.f.scheduling ? "is not on our Nodes: " : "has no effect: ") +
             (g.id == "" ? "use a name from docs/reference/annotations.md" :
-            size(variables.names[g.id].advised) == 0 ? "remove it, because only our programs set it" :
-            [variables.names[g.id]].map(name,
+            [variables.longer[?(g.id + " in " + g.f.place)].orValue([string(g.id)])].map(ids,
+            [variables.names[ids[0]]].map(name,
+              size(name.advised) == 0 ? "remove it, because only our programs set it" :
               [(variables.spots.map(s, name.advised.exists(p, p == s[1] + "'s " + s[2] ||
                 p == s[1] + "'s " + s[2] + " with the value " + g.f.value), string(s[0])) +
                 ["a " + name.advised.join(", or a ")])[0]].map(place,
-              g.id == g.f.id ? "move it to " + place :
-              [name.key[0] + (name.right.exists(p, p == g.f.place || p == g.f.place + " with the value " + g.f.value) ?
+              ids[0] == g.f.id ? "move it to " + place :
+              [ids.map(id, variables.names[id].key[0]).join(" or ") +
+                (name.right.exists(p, p == g.f.place || p == g.f.place + " with the value " + g.f.value) ?
                 "" : " in " + place)].map(text,
-              "nomad-kubelet.io/" + g.f.last == g.id ? "write " + text : "did you mean " + text + "?")[0])[0])[0]))
+              "nomad-kubelet.io/" + g.f.last == ids[0] ? "write " + text : "did you mean " + text + "?")[0])[0])[0])[0]))
           .map(text, string(text)).join("; ")).filter(text, text != "").join("; ")
     - {name: class, expression: 'dyn(variables.spec).?runtimeClassName.orValue("")'}
     - name: onlyForVMs

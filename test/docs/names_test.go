@@ -98,13 +98,16 @@ func TestNamesOfThePolicy(t *testing.T) {
 		}
 		return strings.ReplaceAll(strings.TrimSpace(text.String()), "null", "[]")
 	}
-	var all, letters, ofVMs, bare []string
+	var all, letters, longer, ofVMs, bare []string
 	for _, id := range slices.Sorted(maps.Keys(names.All())) {
 		n := names.All()[id]
 		all = append(all, fmt.Sprintf("%q: %s", id,
 			literal(map[string][]string{"key": {n.Key}, "right": n.Right, "advised": n.Advised, "bare": n.Bare})))
 		if len(n.Advised) > 0 {
 			letters = append(letters, fmt.Sprintf("%q: %q", id, n.Letters()))
+		}
+		for _, place := range slices.Sorted(maps.Keys(n.Longer)) {
+			longer = append(longer, fmt.Sprintf("%q: %s", id+" in "+place, literal(n.Longer[place])))
 		}
 		if len(n.Bare) > 0 {
 			bare = append(bare, strings.TrimPrefix(id, names.Prefix))
@@ -121,5 +124,6 @@ func TestNamesOfThePolicy(t *testing.T) {
 	const policy = "deploy/kubernetes/names.yaml"
 	generated(t, policy, `k in \[.*\]`, "k in "+literal(bare))
 	generated(t, policy, `(?s)-run Names -update\n.*    # END`, "-run Names -update\n"+
-		variable("names", "{}", all)+variable("letters", "{}", letters)+variable("ofVMs", "[]", ofVMs)+"    # END")
+		variable("names", "{}", all)+variable("letters", "{}", letters)+variable("longer", "{}", longer)+
+		variable("ofVMs", "[]", ofVMs)+"    # END")
 }

@@ -101,18 +101,24 @@ func (s *subject) judge(at spot, key, value string) (slip Slip, found bool) {
 	if at.place.Field == names.Selector || at.place.Field == names.Tolerations {
 		slip.Effect = "is not on our Nodes"
 	}
+	elsewhere := func(name *names.Name) string {
+		if name.IsRight(here...) {
+			return ""
+		}
+		return " in " + s.placeFor(name, value)
+	}
 	switch {
 	case meant == nil:
 		slip.Fix = "use a name from docs/reference/annotations.md"
+	case meant.Longer[at.place.String()] != nil:
+		longer := meant.Longer[at.place.String()]
+		slip.Fix = "did you mean " + strings.Join(longer, " or ") + elsewhere(names.All()[longer[0]]) + "?"
 	case len(meant.Advised) == 0:
 		slip.Fix = "remove it, because only our programs set it"
 	case written != nil:
 		slip.Fix = "move it to " + s.placeFor(meant, value)
 	default:
-		name := meant.Key
-		if !meant.IsRight(here...) {
-			name += " in " + s.placeFor(meant, value)
-		}
+		name := meant.Key + elsewhere(meant)
 		if slip.Fix = "did you mean " + name + "?"; names.Prefix+lastPart(key) == meant.Key {
 			slip.Fix = "write " + name
 		}

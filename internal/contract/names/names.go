@@ -4,6 +4,7 @@
 package names
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -73,7 +74,9 @@ type Name struct {
 	Right, Advised []string
 	// Bare has the places where the name is ours even without its prefix.
 	Bare []string
-	VM   bool
+	// Longer has, for some wrong places, the sorted keys of the names that this one is probably short for.
+	Longer map[string][]string
+	VM     bool
 }
 
 // ID returns the key of a name in [All]: the name, up to its variable part.
@@ -91,15 +94,53 @@ var All = sync.OnceValue(func() map[string]*Name {
 		for _, r := range s.Rows {
 			id := ID(r.Key())
 			if all[id] == nil {
-				all[id] = &Name{Key: r.Key(), VM: s.VM}
+				all[id] = &Name{Key: r.Key(), Longer: map[string][]string{}, VM: s.VM}
 			}
 			for _, p := range r.Places {
 				all[id].add(p, s.Yours)
 			}
 		}
 	}
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		for _, n := range all {
+			n.addLonger(all[id])
+		}
+	}
 	return all
 })
+
+// addLonger notes another name that begins or ends with this one, for the objects that only the other belongs on.
+func (n *Name) addLonger(other *Name) {
+	if !strings.HasPrefix(other.Key, n.Key+"-") && !strings.HasSuffix(other.Key, "-"+strings.TrimPrefix(n.Key, Prefix)) {
+		return
+	}
+	for _, advised := range other.Advised {
+		places := confusedWith(advised)
+		if slices.ContainsFunc(places, func(place string) bool { return slices.Contains(n.Advised, place) }) {
+			continue
+		}
+		for _, place := range places {
+			if !n.IsRight(place) {
+				n.Longer[place] = append(n.Longer[place], other.Key)
+			}
+		}
+	}
+}
+
+// confusedWith returns a place, and those where a user writes its names by mistake.
+func confusedWith(place string) []string {
+	metadata := func(kind string) []string {
+		return []string{Place{Kind: kind, Field: Labels}.String(), Place{Kind: kind, Field: Annotations}.String()}
+	}
+	switch kind, _, _ := strings.Cut(place, "'s "); {
+	case !slices.Contains(metadata(kind), place):
+		return []string{place}
+	case kind == Pod:
+		return append(metadata(Pod), metadata(Workload)...)
+	default:
+		return metadata(kind)
+	}
+}
 
 func (n *Name) add(p Place, yours bool) {
 	allow := func(place string, advised bool) {

@@ -105,6 +105,53 @@ spec:
 #> metadata.annotations[@colour] has no effect: use a name from docs/reference/annotations.md
 #> metadata.annotations[@brust] has no effect: did you mean @burst in metadata.labels?
 ---
+# Short forms that are other names. As a selector, network or sandbox would leave the pod Pending.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: never
+  labels: {nomad-kubelet.io/sandbox: none, nomad-kublet.io/network: none, nomad-kubelet.io/vm-network: user, nomad-kubelet.io/client: a}
+  annotations:
+    nomad-kubelet.io/network: none
+    nomad-kubelet.io/sandbox: none
+    nomad-kubelet.io/networks: none
+    nomad-kubelet.io/volume: a
+spec:
+  containers: [{name: c, image: a}]
+  runtimeClassName: nomad-sandbox
+  nodeSelector: {nomad-kubelet.io/node: a, nomad-kubelet.io/network: a, nomad-kubelet.io/sandbox: "true"}
+#> metadata.labels[@sandbox] has no effect: did you mean @sandbox-network in metadata.annotations?
+#> metadata.labels[@vm-network] has no effect: move it to metadata.annotations
+#> metadata.labels[@client] has no effect: move it to spec.nodeSelector
+#> metadata.annotations[@network] has no effect: did you mean @sandbox-network or @vm-network?
+#> metadata.annotations[@sandbox] has no effect: did you mean @sandbox-network?
+#> metadata.annotations[@networks] has no effect: did you mean @sandbox-network or @vm-network?
+#> metadata.labels[nomad-kublet.io/network] has no effect: did you mean @sandbox-network or @vm-network in metadata.annotations?
+#> metadata.annotations[@volume] has no effect: did you mean @vm-root-volume?
+#> spec.nodeSelector[@node] is not on our Nodes: did you mean @node-class or @node-pool or @virtual-node?
+---
+# A short form on a workload.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: never
+  annotations: {nomad-kubelet.io/network: none}
+spec:
+  selector: {matchLabels: {a: b}}
+  template:
+    metadata: {labels: {a: b}}
+    spec:
+      containers: [{name: c, image: a}]
+#> metadata.annotations[@network] has no effect: did you mean @sandbox-network or @vm-network in spec.template.metadata.annotations?
+---
+# A short form on a namespace.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: never
+  labels: {nomad-kubelet.io/network: ignore}
+#> metadata.labels[@network] has no effect: did you mean @network-policies?
+---
 # Misspelled prefixes.
 apiVersion: v1
 kind: Pod
