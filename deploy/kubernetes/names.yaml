@@ -341,6 +341,7 @@ spec:
         variables.spots.filter(s, size(s[3]) > 0 && size(s[3]) <= 500).map(s, s[3].map(k,
           k.matches("(?i)nomad|kubelet") || "nomad-kubelet.io/" + k in variables.names,
           {"spot": dyn(s), "key": k})).filter(list, size(list) > 0)
+    # near reads only the end of a long prefix, because the cost of its pattern grows with the text.
     - name: described
       expression: >-
         variables.suspects.map(list, list.map(f, {"key": f.key, "path": f.spot[0], "keys": f.spot[3],
@@ -352,7 +353,7 @@ spec:
           "id": dyn(f.key.startsWith("nomad-kubelet.io/") ? f.key : f.key.find("^[^/]*/")),
           "last": dyn(f.key.find("[^/]*$")),
           "ours": dyn(f.key.matches("(?i)^([^/]*[.])?nomad-kubelet[.]io/")),
-          "near": dyn(!f.key.startsWith("nomad-kubelet.io/") && f.key.matches(
+          "near": dyn(f.key.find("^[^/]*$|[^/]{0,40}/").matches(
             "(?i)^([^/]*[.])?([^.]{1,3}mad|n[^.]{1,3}ad|no[^.]{1,3}d|nom[^.]{1,3})[-_.]?(kub[^.]{1,4}|kubel[^.]{3}|ku[^.]{2,3}let|[^.]{2,4}elet)(([.]k8s|[.]kubernetes)?[.]?[^./]{0,5}/|[.]io[^/]+$)"))}))
     - name: wrong
       expression: >-

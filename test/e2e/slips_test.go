@@ -52,6 +52,27 @@ func TestSlips(t *testing.T) {
 			t.Errorf("%d long names: want %q, got %v: %s", count, want, err, out)
 		}
 	}
+	// So does a pod with many long keys of others and many rules, before its one slip.
+	var keys, terms strings.Builder
+	for i := range 500 {
+		key := fmt.Sprintf("nomad-kafka.%sexample.com/%s%d", strings.Repeat("region.", 32), strings.Repeat("a", 60), i)
+		fmt.Fprintf(&keys, "%s: a, ", key)
+		if i < 100 {
+			fmt.Fprintf(&terms, "{labelSelector: {}, topologyKey: %s}, ", key)
+		}
+	}
+	if out, err := apply(fmt.Sprintf(`apiVersion: v1
+kind: Pod
+metadata: {name: many, annotations: {%s}}
+spec:
+  containers: [{name: c, image: a}]
+  affinity:
+    podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [%[2]s]}
+    podAntiAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution: [%[2]s{labelSelector: {}, topologyKey: nomd-kubelet.io/client}]
+`, &keys, &terms)); err != nil || !strings.Contains(out, "write nomad-kubelet.io/client") {
+		t.Errorf("a large pod: %v: %s", err, out)
+	}
 
 	for selector, want := range map[string]string{
 		"MissingPrefix,involvedObject.kind=Pod":                   "write nomad-kubelet.io/vm-root-volume",
