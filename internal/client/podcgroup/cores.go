@@ -75,7 +75,10 @@ func cpusetOf(pid int) string {
 func (c Cores) ConfineContainer(id string, pid int, assigned string) error {
 	shared, dir := c.shared(), cpusetOf(pid)
 	own, err := cpuset.Parse(assigned)
-	if err != nil || shared.IsEmpty() || !strings.Contains(dir, id) || !own.IsEmpty() && !shared.IsSubsetOf(own) {
+	// The shared cpuset can be the agent's, and is then missing between two agents. The next one follows the link.
+	_, noLink := os.Lstat(c.path(sharedLink))
+	chosen := !own.IsEmpty() && (shared.IsEmpty() || !shared.IsSubsetOf(own))
+	if err != nil || c == "" || noLink != nil || !strings.Contains(dir, id) || chosen {
 		return err
 	}
 	return c.add(id, dir)

@@ -115,3 +115,29 @@ func TestCoresFollow(t *testing.T) {
 		t.Error("the link to a removed cgroup is left")
 	}
 }
+
+// With Nomad 1.6 and cgroup v2, the shared cpuset is the agent's own cgroup, which ends with the agent's allocation. A
+// container that restarts between two agents must follow the cores of the next one.
+func TestContainerBetweenTwoAgents(t *testing.T) {
+	parent, cores := scratch(t), Cores(filepath.Join(t.TempDir(), "cores"))
+	find := func(dir string) { must(t, cores.Find([]string{strings.TrimPrefix(dir, memcgroup.Root)})) }
+	old := newCpuset(t, parent+"/old.agent.scope")
+	all := effective(old)
+	if all.Size() < 2 {
+		t.Skip("the machine has one core")
+	}
+	find(old)
+	must(t, os.Remove(old))
+
+	pid, dir := sleeper(t), newCpuset(t, parent+"/pod/container")
+	must(t, put(dir, "cgroup.procs", pid))
+	must(t, cores.ConfineContainer("container", pid, ""))
+
+	next, shared := newCpuset(t, parent+"/next.agent.scope"), cpuset.New(all.List()[0])
+	must(t, put(next, "cpuset.cpus", shared))
+	find(next)
+	must(t, cores.copyAll(cores.shared()))
+	if got := effective(dir); !got.Equals(shared) {
+		t.Errorf("the container has the cores %s, but only %s is shared", got, shared)
+	}
+}
