@@ -77,6 +77,9 @@ func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error
 		}
 	}
 	c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonLost, message)
+	if err := c.stopEphemeral(ctx, p.entry); err != nil { // their jobs are left, and only Nomad stops those
+		return 0, err
+	}
 	for _, client := range clients {
 		if ended, err := c.stopLost(ctx, p, client, message); !ended {
 			return lostRetry, err

@@ -36,6 +36,10 @@ func TestJobStoppedInNomad(t *testing.T) {
 			if err != nil || !strings.Contains(out, p.Namespace+"/"+name) || !strings.Contains(out, job) {
 				t.Errorf("the command pods has the error %v:\n%s", err, out)
 			}
+			if name == "purged" { // a debug container has a job of its own, which outlasts the purge
+				debug(t, kube, p, "deaf", "", "exec sleep 600", nil)
+				await(t, kube, p, time.Minute, "debugged", ephemeralRunning("deaf"))
+			}
 			_, _, err = nomad.Jobs().Deregister(job, name == "purged", nil)
 			must(t, err)
 			p = await(t, kube, p, time.Minute, "failed", phase(corev1.PodFailed))
