@@ -182,7 +182,7 @@ func (b *builder) restart(c *container) {
 		c.runtimeSpec.Once = true
 		return
 	}
-	c.runtimeSpec.Rule.Once = never
+	c.runtimeSpec.Rule.Once, c.runtimeSpec.Rule.Init = never, never && c.init
 	if !never {
 		c.runtimeSpec.Rule.Final = b.finalCodes(c)
 	}

@@ -39,7 +39,9 @@ func explain(message string, memoryLimit int64) string {
 // exits, Nomad restarts the container. The runtime then checks again whether the real program may start.
 func (c *call) createSleeper(name string, spec, process object, p permission) error {
 	until := ""
-	if !p.at.IsZero() {
+	if p.succeed {
+		until = succeedNow
+	} else if !p.at.IsZero() {
 		until = strconv.FormatInt(p.at.Add(-restartTime).UnixMilli(), 10)
 	}
 	mounts, err := c.isolation.sleeperMounts()

@@ -32,6 +32,8 @@ type permission struct {
 	start bool
 	// at is when to ask again, for example at the end of the back-off. If it is zero, the agent ends the sleeper.
 	at time.Time
+	// succeed is true if the sleeper exits with 0 at once.
+	succeed bool
 	// inputs are those for the start. They are nil if the job has none.
 	inputs *inputs.Container
 }
@@ -60,6 +62,8 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 		if first { // an older runtime has lost the record in a reboot
 			run.Start("", 0, time.Now())
 			run.End("", time.Now())
+		} else if want.Rule.Init {
+			p = afterInit(name, run)
 		}
 		return p, writeRecord(name, run, want, "")
 	}
@@ -112,6 +116,20 @@ func (c *call) await(name, allocationDir, image string, want *runtimespec.Contai
 	return permission{start: true, inputs: &in.Container}, err
 }
 
+// afterInit is for an init container that must not run again. Nomad restarts one that has succeeded if Docker has
+// reported an OOM kill. With cgroup v1, that can be the kill of any process in the pod.
+func afterInit(name string, run podruns.Run) permission {
+	last := run.Last()
+	if last == nil || run.Rebooted || last.Interrupted {
+		return permission{}
+	}
+	codes, _ := podruns.System.ExitCodes(name) // empty until the agent has written them
+	if code, known := codes[last.ID]; known {
+		return permission{succeed: code == 0}
+	}
+	return permission{at: time.Now().Add(restartTime + time.Since(last.Ended) + time.Second)}
+}
+
 // writeRecord saves a container's record for the agent, before the container starts. If the start needs the agent's
 // permission, pass the container's Docker ID as waitingID. Otherwise pass "".
 func writeRecord(name string, run podruns.Run, want *runtimespec.Container, waitingID string) error {
@@ -133,9 +151,15 @@ func taskDir(mounts []mount) string {
 // waitCommand is the argument that runs this program as the sleeper process. See [call.createSleeper].
 const waitCommand = "wait"
 
+// succeedNow replaces the sleeper's deadline for [permission.succeed].
+const succeedNow = "succeed"
+
 // wait sleeps until a signal arrives or a deadline passes, and then exits the process. The deadline is in Unix
 // milliseconds, or empty for none.
 func wait(until string) {
+	if until == succeedNow {
+		os.Exit(0)
+	}
 	signals := make(chan os.Signal, 1)
 	// An image can name any stop signal. Go uses SIGURG itself.
 	for s := syscall.Signal(1); s <= 64; s++ {

@@ -239,3 +239,24 @@ func TestVMPodIgnoresVariable(t *testing.T) {
 		t.Errorf("got the limits %+v", got)
 	}
 }
+
+// With cgroup v1, an OOM kill at the pod's limit marks all its containers, and Nomad restarts one that exits with 0.
+func TestInitContainerSucceedsAfterOOMKill(t *testing.T) {
+	t.Parallel()
+	p := pod("p", idle, restart(corev1.RestartPolicyNever))
+	p.Spec.InitContainers = []corev1.Container{
+		container("init", "echo run >>/dev/shm/runs; until [ -e /dev/shm/done ]; do sleep 0.2; done"),
+	}
+	p.Spec.InitContainers[0].Resources, p.Spec.Containers[0].Resources = memoryLimit("48Mi"), memoryLimit("48Mi")
+	p = await(t, kube, create(t, kube, namespace(t, kube), p), time.Minute, "initializing", running("init"))
+	debug(t, kube, p, "d", "", "exec dd if=/dev/zero of=/dev/null bs=60M count=1", nil)
+	await(t, kube, p, time.Minute, "OOMKilled", func(p *corev1.Pod) bool {
+		end := ephemeralState(p, "d").Terminated
+		return end != nil && end.Reason == "OOMKilled"
+	})
+	execIn(t, p, "init", nil, "touch", "/dev/shm/done")
+	p = await(t, kube, p, time.Minute, "ready", ready)
+	if runs := shellIn(t, p, "cat /dev/shm/runs"); runs != "run\n" || status(p, "init").RestartCount > 0 {
+		t.Errorf("the init container has written %q: %s", runs, describe(p))
+	}
+}

@@ -164,6 +164,8 @@ type Rule struct {
 	// Once is true if the container must run only once. Nomad may still restart the task, but the runtime then blocks
 	// the start of the container.
 	Once bool `json:"once,omitempty"`
+	// Init is true if the container is also an init container. Nomad goes on only when its task has succeeded.
+	Init bool `json:"init,omitempty"`
 	// Final lists the exit codes after which the container must not run again. Nomad still restarts the task, but the
 	// runtime then blocks the start of the container.
 	Final []int32 `json:"final,omitempty"`

@@ -72,7 +72,7 @@ func (k *Container) endsUnrecordedRun(e *api.TaskEvent) (likely, certain bool) {
 	case !ended && (k.Ephemeral || !k.found || k.status.ContainerID != ""):
 		return true, true
 	}
-	// A sleeper can be killed, but it never succeeds. A waiting qemu can do both.
+	// A sleeper can be killed, but it succeeds only after a recorded success. A waiting qemu can do both.
 	likely = translate.ExitCode(e) == 0 &&
 		(!ended || (last.Replaced || last.Code != 0 && !k.Final(last.Code)) && k.nomad.StartedAt.After(last.Ended))
 	return likely, likely && k.in.Driver == translate.DriverDocker
