@@ -2,8 +2,10 @@ package translate
 
 import (
 	"fmt"
+	"math"
 	"path"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -14,8 +16,10 @@ import (
 // Containers share the sockets, FIFOs and locks of a volume only if it is one file system in their kernel. A VM gets
 // each volume once for that. gVisor cannot do that with the client's files, so it holds such an emptyDir itself.
 
-// volumeParts has the mounts of one volume.
+// volumeParts has the mounts of one volume, or of all volumes with one claim or NFS directory.
 type volumeParts struct {
+	// name is that of the first of these volumes.
+	name string
 	// bySubPath has the key "." for the whole volume.
 	bySubPath map[string]*volumePart
 	// opaque is true if the client must have the files, or if a subPathExpr can select any of them.
@@ -32,26 +36,77 @@ type volumePart struct {
 
 func partOf(m *corev1.VolumeMount) string { return path.Clean(m.SubPath) }
 
-// overlaps reports whether a part is inside another one, or contains one.
-func (v *volumeParts) overlaps() map[string]bool {
-	found := map[string]bool{}
-	for sub := range v.bySubPath {
-		for above := sub; above != path.Dir(above); {
-			if above = path.Dir(above); v.bySubPath[above] != nil {
-				found[sub], found[above] = true, true
-			}
-		}
+// walk visits the parts, each after those that contain it. depth is the number of those.
+func (v *volumeParts) walk(visit func(p *volumePart, depth int)) {
+	byPrefix := map[string]*volumePart{}
+	for sub, p := range v.bySubPath {
+		byPrefix[strings.TrimPrefix(sub+"/", "./")] = p
 	}
+	var above []string
+	for _, prefix := range sortedKeys(byPrefix) {
+		for len(above) > 0 && !strings.HasPrefix(prefix, above[len(above)-1]) {
+			above = above[:len(above)-1]
+		}
+		visit(byPrefix[prefix], len(above))
+		above = append(above, prefix)
+	}
+}
+
+// overlaps reports whether a part is inside another one, or contains one.
+func (v *volumeParts) overlaps() map[*volumePart]bool {
+	found := map[*volumePart]bool{}
+	var outermost *volumePart
+	v.walk(func(p *volumePart, depth int) {
+		if depth == 0 {
+			outermost = p
+		} else {
+			found[p], found[outermost] = true, true
+		}
+	})
 	return found
 }
 
+// startSpan sums up some containers by their places in the start order.
+type startSpan struct {
+	// staying is the first one that still runs when later ones start.
+	staying, last int
+}
+
+func spanOf(list []*container) startSpan {
+	s := startSpan{staying: math.MaxInt, last: -1}
+	for _, c := range list {
+		if s.last = max(s.last, c.index); !c.init || c.sidecar {
+			s.staying = min(s.staying, c.index)
+		}
+	}
+	return s
+}
+
+// meets reports whether a container of s can run at the same time as another one of t.
+func (s startSpan) meets(t startSpan) bool { return s.staying < t.last || t.staying < s.last }
+
 // concurrent reports whether two of the users can run at the same time.
-func (p *volumePart) concurrent() bool { return peak(p.users, func(*container) int64 { return 1 }) > 1 }
+func (p *volumePart) concurrent() bool { s := spanOf(p.users); return s.meets(s) }
+
+// storageOf returns what a volume has in common with the pod's other volumes that have the same files.
+func storageOf(pod *corev1.Pod, v *corev1.Volume) string {
+	if claim := ClaimName(pod, v); claim != "" {
+		return "claim " + claim
+	} else if v.NFS != nil {
+		return "nfs " + v.NFS.Server + ":" + path.Clean(v.NFS.Path)
+	}
+	return "volume " + v.Name
+}
 
 func (b *builder) planVolumes(all []*container) {
-	parts := map[string]*volumeParts{}
+	parts, byStorage, readOnly := map[string]*volumeParts{}, map[string]*volumeParts{}, map[string]bool{}
 	for _, v := range b.pod.Spec.Volumes {
-		parts[v.Name] = &volumeParts{bySubPath: map[string]*volumePart{}}
+		storage := storageOf(b.pod, &v)
+		if byStorage[storage] == nil {
+			byStorage[storage] = &volumeParts{name: v.Name, bySubPath: map[string]*volumePart{}}
+		}
+		parts[v.Name] = byStorage[storage]
+		readOnly[v.Name] = firstSet(v.PersistentVolumeClaim).ReadOnly || firstSet(v.NFS).ReadOnly
 	}
 	for _, c := range all {
 		for _, e := range c.Env {
@@ -61,20 +116,22 @@ func (b *builder) planVolumes(all []*container) {
 		}
 		for i := range c.VolumeMounts {
 			if m := &c.VolumeMounts[i]; parts[m.Name] != nil {
-				parts[m.Name].add(c, m)
+				parts[m.Name].add(c, m, !m.ReadOnly && !readOnly[m.Name])
 			}
 		}
 	}
 	b.kernel.parts = parts
 	for i := range b.pod.Spec.Volumes {
-		b.planVolume(&b.pod.Spec.Volumes[i])
-		if b.sandboxed() {
-			b.noteUnshared(&b.pod.Spec.Volumes[i], all)
+		if v := &b.pod.Spec.Volumes[i]; parts[v.Name].name == v.Name {
+			b.planVolume(v)
+			if b.meetApart(v) {
+				b.noteUnshared(v)
+			}
 		}
 	}
 }
 
-func (v *volumeParts) add(c *container, m *corev1.VolumeMount) {
+func (v *volumeParts) add(c *container, m *corev1.VolumeMount, writes bool) {
 	p := v.bySubPath[partOf(m)]
 	if m.SubPathExpr != "" {
 		v.opaque, p = true, &v.anywhere
@@ -88,29 +145,48 @@ func (v *volumeParts) add(c *container, m *corev1.VolumeMount) {
 		}
 		return append(list, c)
 	}
-	if p.users = once(p.users); !m.ReadOnly {
+	if p.users = once(p.users); writes {
 		p.writers = once(p.writers)
 	}
 }
 
-// meetOnClient reports whether two of the chosen containers can have one of the client's files at the same time.
-func (v *volumeParts) meetOnClient(all []*container, chosen func(*volumePart) []*container) bool {
-	meet := func(sub string) bool {
-		reach := map[*container]int64{}
-		add := func(p *volumePart) {
-			if p != nil && p.held == "" {
-				for _, c := range chosen(p) {
-					reach[c] = 1
-				}
-			}
-		}
-		add(&v.anywhere)
-		for add(v.bySubPath[sub]); sub != path.Dir(sub); add(v.bySubPath[sub]) {
-			sub = path.Dir(sub)
-		}
-		return len(reach) > 1 && peak(all, func(c *container) int64 { return reach[c] }) > 1
+// exposed returns the containers that are affected if they do not share the client's files of a part.
+func (p *volumePart) exposed(v *corev1.Volume) []*container {
+	switch {
+	case p.held != "":
+		return nil
+	case v.EmptyDir != nil:
+		return p.users
 	}
-	return meet(".") || slices.ContainsFunc(sortedKeys(v.bySubPath), meet)
+	return p.writers
+}
+
+// takesWrites reports whether a volume is of a type in which containers can write.
+func (b *builder) takesWrites(v *corev1.Volume) bool {
+	return v.EmptyDir != nil || ClaimName(b.pod, v) != "" || v.NFS != nil || v.CSI != nil
+}
+
+// exportsWhole reports whether a VM gets a volume as one file system. One of its containers must be able to write all of
+// it, so that the guest gets no more than the spec grants.
+func (b *builder) exportsWhole(name string) bool {
+	return b.inVM() && len(firstSet(b.kernel.parts[name].bySubPath["."]).writers) > 0 && firstSet(b.volumes[name]).subdir == ""
+}
+
+// meetApart reports whether two containers can have one file of a volume at the same time, in separate file systems. In
+// gVisor, each mount of the client's files is one. In a VM, each subPath is one, and each mount with a subPathExpr.
+func (b *builder) meetApart(v *corev1.Volume) bool {
+	if !b.takesWrites(v) || b.exportsWhole(v.Name) {
+		return false
+	}
+	parts := b.kernel.parts[v.Name]
+	anywhere := spanOf(parts.anywhere.exposed(v))
+	found, reach := anywhere.meets(anywhere), []startSpan{anywhere}
+	parts.walk(func(p *volumePart, depth int) {
+		own, above := spanOf(p.exposed(v)), reach[depth]
+		found = found || own.meets(above) || b.sandboxed() && own.meets(own)
+		reach = append(reach[:depth+1], startSpan{min(own.staying, above.staying), max(own.last, above.last)})
+	})
+	return found
 }
 
 // planVolume chooses the parts that the kernel holds.
@@ -121,26 +197,62 @@ func (b *builder) planVolume(v *corev1.Volume) {
 	}
 	overlaps, inMemory := parts.overlaps(), v.EmptyDir.Medium == corev1.StorageMediumMemory
 	for _, sub := range sortedKeys(parts.bySubPath) {
-		if p := parts.bySubPath[sub]; !overlaps[sub] && (b.inVM() && inMemory || b.sandboxed() && p.concurrent()) {
+		if p := parts.bySubPath[sub]; !overlaps[p] && (b.inVM() && inMemory || b.sandboxed() && p.concurrent()) {
 			p.held = fmt.Sprint("volume-", len(pod.Held))
 			pod.Held = append(pod.Held, podkernel.Volume{Name: p.held, OnDisk: !inMemory, Options: b.heldOptions(v.EmptyDir, inMemory)})
 		}
 	}
 }
 
-// noteUnshared warns of a volume that the containers of a sandbox get as separate file systems. For an append, gVisor
-// reads the size of the client's file, and then writes there.
-func (b *builder) noteUnshared(v *corev1.Volume, all []*container) {
-	chosen := func(p *volumePart) []*container { return p.writers }
-	if v.EmptyDir != nil {
-		chosen = func(p *volumePart) []*container { return p.users }
-	} else if ClaimName(b.pod, v) == "" && v.NFS == nil && v.CSI == nil {
+// noteUnshared warns of a volume that the containers get as separate file systems. For an append, gVisor reads the size
+// of the client's file, and then writes there. A VM has a copy of a mapped page for each file system.
+func (b *builder) noteUnshared(v *corev1.Volume) {
+	field := "spec.volumes[" + v.Name + "]"
+	if b.inVM() {
+		b.note(field, "in a VM pod, containers with a subPathExpr or with overlapping subPaths share no locks, sockets and "+
+			"FIFOs in it, and can lose data if they write to one file: give each writer its own file, or give all the "+
+			"same subPath, without subPathExpr")
 		return
 	}
-	if b.kernel.parts[v.Name].meetOnClient(all, chosen) {
-		b.note("spec.volumes["+v.Name+"]", "in gVisor, the containers share no locks, sockets and FIFOs in it, and lose data "+
-			"if they append to one file at the same time: give each writer its own file, or use a VM pod, or an emptyDir "+
-			"without subPathExpr, fileKeyRef and overlapping subPaths")
+	b.note(field, "in gVisor, the containers share no locks, sockets and FIFOs in it, and lose data if they append to one "+
+		"file at the same time: give each writer its own file, or give all the same subPath, without subPathExpr, in a VM "+
+		"pod or in an emptyDir without fileKeyRef")
+}
+
+// noteDebugApart warns of the volumes that an ephemeral container gets as another file system than the other containers.
+// It can run beside any of them, and Kubernetes allows it no subPath.
+func (b *builder) noteDebugApart(c *container) {
+	plan := b.kernelPlan()
+	exposed := func(m corev1.VolumeMount) bool {
+		v := firstSet(b.volumes[m.Name])
+		return v.Volume != nil && b.takesWrites(v.Volume) && (v.EmptyDir != nil || !m.ReadOnly && !v.readOnly)
+	}
+	debugged := map[*volumeParts]bool{} // in a VM, the ephemeral containers that write have one file system
+	for _, other := range b.pod.Spec.EphemeralContainers {
+		for _, m := range other.VolumeMounts {
+			if b.sandboxed() && other.Name != c.Name && (!m.ReadOnly || exposed(m)) {
+				debugged[plan.parts[m.Name]] = true
+			}
+		}
+	}
+	seen := map[*volumeParts]bool{}
+	for _, m := range c.VolumeMounts {
+		parts := plan.parts[m.Name]
+		share, shared := b.share(&m)
+		if !exposed(m) || share.Held || share.Whole || seen[parts] {
+			continue
+		}
+		seen[parts] = true
+		v := b.volumes[m.Name].Volume
+		apart := debugged[parts] || len(parts.anywhere.exposed(v)) > 0
+		for sub, p := range parts.bySubPath {
+			same := shared && sub == "." && share.Writable == (len(p.writers) > 0)
+			apart = apart || !same && len(p.exposed(v)) > 0
+		}
+		if apart {
+			b.note(c.path+".volumeMounts["+m.MountPath+"]", "the container shares no locks, sockets and FIFOs with the "+
+				"others in volume %s, and data can be lost if both write to one file: use kubectl exec for such files", m.Name)
+		}
 	}
 }
 
@@ -178,15 +290,15 @@ func (b *builder) share(m *corev1.VolumeMount) (_ podkernel.Share, shared bool) 
 	if v == nil || parts == nil {
 		return podkernel.Share{}, false
 	}
-	own, whole := firstSet(parts.bySubPath[partOf(m)]), firstSet(parts.bySubPath["."])
+	own := firstSet(parts.bySubPath[partOf(m)])
 	switch kind := firstSet(v.mounted).Kind; {
 	case own.held != "" && m.SubPathExpr == "":
 		return podkernel.Share{Name: own.held, Held: true, Writable: true}, true
 	case !b.inVM() || slices.Contains([]runtimespec.VolumeKind{runtimespec.VolumeFiles, runtimespec.VolumeImage}, kind):
 		return podkernel.Share{}, false
-	case len(whole.writers) > 0 && !v.readOnly && v.subdir == "": // so the guest gets no more than one of its containers has
-		return podkernel.Share{Name: v.Name, Whole: true, Writable: true}, true
+	case b.exportsWhole(m.Name) && !v.readOnly:
+		return podkernel.Share{Name: parts.name, Whole: true, Writable: true}, true
 	}
 	writable := !v.readOnly && (len(own.writers) > 0 || !m.ReadOnly)
-	return podkernel.Share{Name: path.Join(v.Name, m.SubPath), Writable: writable}, m.SubPathExpr == ""
+	return podkernel.Share{Name: path.Join(parts.name, m.SubPath), Writable: writable}, m.SubPathExpr == ""
 }

@@ -1,0 +1,153 @@
+package translate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
+)
+
+// writersPod returns a pod with an emptyDir, a claim under three names, and a container for each mount. A mount can
+// begin with the kind of its container: init, sidecar or debug.
+func writersPod(t *testing.T, vm bool, mounts ...string) (*corev1.Pod, Inputs) {
+	t.Helper()
+	pod, in := readCase(t, "testdata/sandbox")
+	pod.Annotations, pod.Spec = nil, corev1.PodSpec{RuntimeClassName: new("own")}
+	in.Node.Runtimes, in.Offline = map[string]Runtime{"own": {Driver: DriverDocker, Sandbox: !vm, VMPod: vm}}, true
+	in.Claims = map[string]Claim{"data": {Volume: &corev1.PersistentVolumeSpec{PersistentVolumeSource: corev1.PersistentVolumeSource{
+		CSI: &corev1.CSIPersistentVolumeSource{
+			Driver: CSIDriverHostVolume, VolumeHandle: "data", VolumeAttributes: map[string]string{AttributeClient: "client"},
+		},
+	}}}}
+	lists := map[string]string{}
+	for i, m := range mounts {
+		kind, fields, _ := strings.Cut(m, "{")
+		policy := ""
+		if kind == "sidecar" {
+			kind, policy = "init", "restartPolicy: Always, "
+		}
+		lists[kind] += fmt.Sprintf("{name: c%d, image: i, %senv: [{name: A, value: a}], volumeMounts: [{mountPath: /v, name: %s]},",
+			i, policy, fields)
+	}
+	if err := yaml.UnmarshalStrict([]byte(`
+volumes:
+- {name: dir, emptyDir: {}}
+- {name: data, persistentVolumeClaim: {claimName: data}}
+- {name: again, persistentVolumeClaim: {claimName: data}}
+- {name: fixed, persistentVolumeClaim: {claimName: data, readOnly: true}}
+initContainers: [`+lists["init"]+`]
+containers: [`+lists[""]+`]
+ephemeralContainers: [`+lists["debug"]+`]`), &pod.Spec); err != nil {
+		t.Fatal(err)
+	}
+	return pod, in
+}
+
+// Containers that have one file in separate file systems get a note. With debug containers, it is that of the last one.
+func TestUnsharedVolumesAreNoted(t *testing.T) {
+	for _, tc := range []struct {
+		mounts      string
+		sandbox, vm bool
+	}{
+		{"{dir}; {dir}", false, false},
+		{"{dir, subPath: a}; {dir, subPath: a/}", false, false},
+		{"{dir, subPath: a}; {dir, subPath: ab}", false, false},
+		{"{dir}; {dir, subPath: a}", true, false},
+		{"{dir, readOnly: true}; {dir, subPath: a}", true, true},
+		{"{dir, subPathExpr: $(A)}; {dir, subPathExpr: $(A)}", true, true},
+		{"{dir, subPathExpr: $(A)}; {dir, subPath: a}", true, true},
+		{"init{dir}; {dir, subPathExpr: $(A)}; {dir, subPathExpr: $(A)}", true, false},
+		{"{dir, subPath: a}; {dir, subPath: a-b}; {dir, subPath: a/b/c}", true, true},
+		{"init{dir, subPath: a}; {dir, subPath: a/b}", false, false},
+		{"sidecar{dir, subPath: a}; init{dir, subPath: a/b}; {data}", true, true},
+		{"init{dir, subPath: a}; {dir, subPath: a/b}; {dir, subPath: a/b}", true, false},
+		{"{data, subPath: a}; {data, subPath: a}", true, false},
+		{"{data, subPath: a}; {data, subPath: a/b, readOnly: true}", false, false},
+		{"{data}; {again}", true, false},
+		{"{data, subPath: a}; {again, subPath: a/b}", true, true},
+		{"{data}; {fixed}", false, false},
+		{"{fixed}; {data, subPath: a}; {again, subPath: a/b}", true, true},
+		{"{data}; debug{data}", true, false},
+		{"{data}; debug{again}", true, false},
+		{"{data}; debug{data, readOnly: true}", false, false},
+		{"{data}; debug{fixed}", false, false},
+		{"{data, subPath: a}; debug{data}", true, true},
+		{"{data, subPathExpr: $(A)}; debug{data}", true, true},
+		{"{data, readOnly: true}; debug{data}", false, false},
+		{"{data, readOnly: true}; debug{data}; debug{again}", true, false},
+		{"{dir}; debug{dir}", true, false},
+		{"{dir}; {dir}; debug{dir}", false, false},
+	} {
+		for vm, want := range map[bool]bool{false: tc.sandbox, true: tc.vm} {
+			pod, in := writersPod(t, vm, strings.Split(tc.mounts, "; ")...)
+			result, err := Job(pod, in)
+			field := "spec.volumes"
+			if debug := pod.Spec.EphemeralContainers; err == nil && len(debug) > 0 {
+				field = "spec.ephemeralContainers"
+				result, err = EphemeralJob(pod, debug[len(debug)-1].Name, &api.Allocation{ID: "a", Job: result.Job}, in)
+			}
+			if err != nil {
+				t.Fatalf("%s: %v", tc.mounts, err)
+			}
+			if got := slices.ContainsFunc(result.Notes, func(n Note) bool {
+				return strings.HasPrefix(n.Field, field) && strings.Contains(n.Message, "no locks")
+			}); got != want {
+				t.Errorf("%s, VM %t: got the notes %v", tc.mounts, vm, result.Notes)
+			}
+		}
+	}
+}
+
+// The names of a claim are one file system in a VM, but a read-only name gives the guest no right to write.
+func TestSharesOfClaimWithSeveralNames(t *testing.T) {
+	for mounts, want := range map[string]podkernel.Share{
+		"{again}; {data}":                         {Name: "data", Whole: true, Writable: true},
+		"{data, subPath: a}; {again}":             {Name: "data", Whole: true, Writable: true},
+		"{again, subPath: a}; {data, subPath: a}": {Name: "data/a", Writable: true},
+		"{data, subPath: a}; {fixed}":             {Name: "data/a", Writable: true},
+		"{data, readOnly: true}; {fixed}":         {Name: "data"},
+		"{fixed}; {data}":                         {Name: "data"},
+	} {
+		b := newBuilder(writersPod(t, true, strings.Split(mounts, "; ")...))
+		b.findRuntime()
+		b.collectVolumes()
+		b.kernelPlan()
+		if got := b.shares(b.containers()[0])["/v"]; got != want {
+			t.Errorf("%s: got %+v, want %+v", mounts, got, want)
+		}
+	}
+}
+
+// A deep subPath and many mounts cost a pod with its own kernel about as much time as they cost a pod with runc.
+func TestKernelVolumesGrowLinearly(t *testing.T) {
+	many := make([]corev1.VolumeMount, 8000)
+	for i := range many {
+		many[i] = corev1.VolumeMount{Name: "dir", MountPath: fmt.Sprint("/", i), SubPath: fmt.Sprint("a/", i)}
+	}
+	for _, mounts := range [][]corev1.VolumeMount{many, {{Name: "dir", MountPath: "/v", SubPath: strings.Repeat("a/", 60_000)}}} {
+		took := func(runtime Runtime) time.Duration {
+			pod, in := writersPod(t, false, "{dir}", "{dir}")
+			pod.Spec.Containers[0].VolumeMounts, pod.Spec.Containers[1].VolumeMounts = mounts, mounts
+			runtime.Driver = DriverDocker
+			in.Node.Runtimes["own"] = runtime
+			start := time.Now()
+			if _, err := Job(pod, in); err != nil {
+				t.Fatalf("%.200v", err)
+			}
+			return time.Since(start)
+		}
+		plain := took(Runtime{})
+		for _, runtime := range []Runtime{{Sandbox: true}, {VMPod: true}} {
+			if own := took(runtime); own > 20*plain+time.Second {
+				t.Errorf("%d mounts, VM %t: the translation takes %v, and %v with runc", len(mounts), runtime.VMPod, own, plain)
+			}
+		}
+	}
+}
