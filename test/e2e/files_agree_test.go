@@ -127,6 +127,9 @@ func createFileops(t *testing.T, image string, rounds int, class option) []*core
 		run("first", "first /shared /memory /claim/containers /claim/pods", "shared", "memory"),
 		run("second", "second /shared /memory /claim/containers", "shared", "memory"),
 	}
+	// The second container has the claim under another name.
+	both.Spec.Volumes = append(both.Spec.Volumes, corev1.Volume{Name: "again", VolumeSource: both.Spec.Volumes[0].VolumeSource})
+	both.Spec.Containers[1].VolumeMounts[0].Name = "again"
 	other.Spec.Containers = []corev1.Container{run("second", "second /claim/pods")}
 	return []*corev1.Pod{create(t, kube, ns, both), create(t, kube, ns, other)}
 }
