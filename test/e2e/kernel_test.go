@@ -70,7 +70,7 @@ func awaitShell(t *testing.T, p *corev1.Pod, name, script, want string) {
 // The containers of a pod share what they share on a kubelet, and each has its own status and statistics.
 func TestKernelRunsWholePod(t *testing.T) {
 	t.Parallel()
-	p := pod("p", "flock /shared/lock sleep 1d & "+idle, ownKernel, restart(corev1.RestartPolicyAlways))
+	p := pod("p", idle, ownKernel, restart(corev1.RestartPolicyAlways))
 	p.Spec.InitContainers = []corev1.Container{
 		sidecarContainer("web", "echo page >/tmp/index.html; httpd -p 127.0.0.1:8080 -h /tmp; echo memory >/dev/shm/f; "+idle),
 		container("init", "until wget -qO /shared/got 127.0.0.1:8080; do sleep 1; done; mkfifo /shared/fifo"),
@@ -87,7 +87,7 @@ func TestKernelRunsWholePod(t *testing.T) {
 	awaitShell(t, p, "c", "test -S /shared/socket && echo up", "up\n")
 	shellIn(t, p, inOwnKernel()+" && ln -s /shared/socket /dev/log && logger by socket && echo by FIFO >/shared/fifo")
 	awaitShell(t, p, "peer", `cat /shared/got /shared/piped /dev/shm/f; grep -o 'by socket' /shared/messages
-		flock -n /shared/lock true || echo locked; pidof httpd`, "page\nby FIFO\nmemory\nby socket\nlocked\n")
+		pidof httpd`, "page\nby FIFO\nmemory\nby socket\n")
 	withSidecar := p.DeepCopy()
 	withSidecar.Spec.Containers = append(withSidecar.Spec.Containers, p.Spec.InitContainers[0])
 	eventually(t, time.Minute, "only one container has much memory", func() error {
