@@ -12,7 +12,7 @@ import (
 )
 
 // sandboxFactor is the goal for how much longer a pod takes to be Ready in gVisor than with runc.
-const sandboxFactor = 1.5
+const sandboxFactor = 1.4
 
 // BenchmarkSandbox measures the time from the creation of a pod until it is Ready, alternately in gVisor and with runc.
 func BenchmarkSandbox(b *testing.B) {
