@@ -48,9 +48,12 @@ func Hold() int {
 
 func serve(request byte, f *os.File) {
 	f, err := fdsock.Pollable(f)
+	if err != nil {
+		return
+	}
 	defer f.Close()
 	var number uint32
-	if err != nil || binary.Read(f, binary.BigEndian, &number) != nil {
+	if binary.Read(f, binary.BigEndian, &number) != nil {
 		return
 	}
 	answer := func(e syscall.Errno) { _, _ = f.Write([]byte{byte(e)}) } // fails if the caller has gone
