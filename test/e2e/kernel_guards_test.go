@@ -74,6 +74,13 @@ func TestKernelIsConfined(t *testing.T) {
 		p.Spec.Volumes, c.Resources = append(p.Spec.Volumes, configMapVolume("conf")), memoryLimit("64Mi")
 		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "conf", MountPath: "/conf"},
 			corev1.VolumeMount{Name: "data", MountPath: "/fixed", SubPath: "fixed", ReadOnly: true})
+		if *vmPods {
+			// Another mount of the share gets its newest file system. That must be a volume, and not the kernel's modules,
+			// which the guest opens for the first container with these rights.
+			first := container("init", "true")
+			first.SecurityContext, first.Resources = c.SecurityContext, c.Resources
+			p.Spec.InitContainers = []corev1.Container{first}
+		}
 	})
 	p = await(t, kube, create(t, kube, ns, p), kernelStart, "ready", ready)
 	_, dir := volumeOf(t, ns, "data")
