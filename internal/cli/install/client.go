@@ -17,9 +17,11 @@ import (
 	"strings"
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/hcl1"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/shipped"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
@@ -127,12 +129,6 @@ func (c Client) WriteWarnings(w io.Writer) error {
 	return r.WriteText(w)
 }
 
-var (
-	dockerOptions = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.[a-z_.]+"\s*[=:]`)
-	comment       = regexp.MustCompile(`(?s:/\*.*?\*/)|(#|//).*`)
-	qemuAllowlist = regexp.MustCompile(`(?m)^(?:[^#/"\n]|"[^"\n]*")*?"?args_allowlist"?\s*[=:]\s*\[((?:#.*|//.*|[^\]])*)`)
-)
-
 // qemuSettings are the keys of a client's metadata that give VMs further options of qemu.
 var qemuSettings = []struct {
 	key, without string
@@ -142,50 +138,43 @@ var qemuSettings = []struct {
 	{vmdefinition.FirmwareMeta, "VMs have no UUID, and can go to sleep", []string{"-uuid", "-global"}},
 }
 
-// forbidden returns the options that a configuration of Nomad, in HCL or JSON, keeps from qemu. An empty list allows
-// everything.
-func forbidden(config []byte, options []string) []string {
+// forbidden returns the options that a file of Nomad keeps from qemu. An empty list allows everything.
+func forbidden(f nomadfiles.File, options []string) []string {
 	return slices.DeleteFunc(slices.Clone(options), func(option string) bool {
-		return !slices.ContainsFunc(qemuAllowlist.FindAllSubmatch(config, -1), func(match [][]byte) bool {
-			list := bytes.TrimSpace(comment.ReplaceAll(match[1], nil))
-			return len(list) > 0 && !bytes.Contains(list, []byte(`"`+option+`"`))
+		return !slices.ContainsFunc(f.Plugin("qemu").Find("args_allowlist"), func(list hcl1.Item) bool {
+			return len(list.Values) > 0 && !allows(list.Key, list.Values, option)
 		})
 	})
 }
 
+// hasDockerOptions reports whether a file of Nomad has settings for Docker in their older form.
+func hasDockerOptions(f nomadfiles.File) bool {
+	return slices.ContainsFunc(f.Find("client", "options"), func(options hcl1.Item) bool {
+		return slices.ContainsFunc(options.Items, func(o hcl1.Item) bool { return strings.HasPrefix(o.Key, "docker.") })
+	})
+}
+
 // nomadFiles returns the files that Nomad reads besides our [settingsFile], in its order.
-func (c Client) nomadFiles() (files []nomadFile, err error) {
-	entries, err := os.ReadDir(c.NomadConfigDir)
-	if err != nil {
+func (c Client) nomadFiles() (nomadfiles.Files, error) {
+	if _, err := os.ReadDir(c.NomadConfigDir); err != nil {
 		return nil, fmt.Errorf("%w: install Nomad on this machine, or set --nomad-config-dir", err)
 	}
-	for _, e := range entries {
-		name, ext := e.Name(), filepath.Ext(e.Name())
-		if e.IsDir() || name == settingsFile || strings.HasPrefix(name, ".#") || ext != ".hcl" && ext != ".json" {
-			continue
-		}
-		path := filepath.Join(c.NomadConfigDir, name)
-		data, err := os.ReadFile(path)
-		if err != nil {
-			return nil, err
-		}
-		files = append(files, nomadFile{path, string(data)})
-	}
-	return files, nil
+	ours := func(path string) bool { return filepath.Base(path) == settingsFile }
+	return nomadfiles.Read(slices.DeleteFunc(nomadfiles.List(c.NomadConfigDir), ours))
 }
 
 // nomadSettings returns the content of our [settingsFile]. It looks for settings in Nomad's other files that conflict
 // with it.
-func nomadSettings(files []nomadFile) (settings, warning string, err error) {
+func nomadSettings(files nomadfiles.Files) (settings, warning string, err error) {
 	settings = deploynomad.Client
 	for _, f := range files {
-		path, data := f.path, []byte(f.text)
-		if dockerOptions.Match(data) {
+		path := f.Path
+		if hasDockerOptions(f) {
 			return "", "", fmt.Errorf(`%s has "docker.*" options, which Nomad would ignore after this setup: `+
 				`move them to a plugin "docker" block`, path)
 		}
 		for _, s := range qemuSettings {
-			if lacks := strings.Join(forbidden(data, s.options), " and "); lacks != "" {
+			if lacks := strings.Join(forbidden(f, s.options), " and "); lacks != "" {
 				settings = regexp.MustCompile(s.key+` = ".*"`).ReplaceAllString(settings, s.key+` = ""`)
 				warning += "WARNING: The args_allowlist in " + path + " lacks " + lacks + ", so " + s.without + ".\n" +
 					"To change that, add " + lacks + ", and run client-setup again.\n"

@@ -8,41 +8,38 @@ import (
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/hcl1"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadfiles"
 )
 
-// nomadFile is one of the user's files in Nomad's configuration directory.
-type nomadFile struct{ path, text string }
+// ourDocker returns our settings of the plugin. A test parses them.
+func ourDocker() hcl1.Item {
+	return nomadfiles.Parse(settingsFile, deploynomad.Client).Plugin("docker")
+}
 
 // dockerWarnings says what the user must change so that Nomad has our settings for Docker. Nomad does not merge them: it
 // takes those of the last file that has any. The files must be sorted by name.
-func dockerWarnings(files []nomadFile) (warnings []string) {
-	var last nomadFile
-	var theirs hcl1.Item
+func dockerWarnings(files nomadfiles.Files) (warnings []string) {
 	for _, f := range files {
-		if config, err := nomadconfig.Docker(f.text); err != nil {
-			warnings = append(warnings, fmt.Sprintf("%s is not checked, because %v. Run nomad config validate.", f.path, err))
-		} else if len(config.Items) > 0 {
-			last, theirs = f, config
+		if f.Invalid != nil {
+			warnings = append(warnings, fmt.Sprintf("%s is not checked, because %v. Run nomad config validate.", f.Path, f.Invalid))
 		}
 	}
-	if last.path == "" {
+	theirs, last := files.Plugin("docker")
+	if last.Path == "" {
 		return warnings
 	}
-	if filepath.Base(last.path) < settingsFile {
-		return append(warnings, `Nomad ignores the plugin "docker" block in `+last.path+", because it reads "+settingsFile+
+	if filepath.Base(last.Path) < settingsFile {
+		return append(warnings, `Nomad ignores the plugin "docker" block in `+last.Path+", because it reads "+settingsFile+
 			" later.\nGive your file a name that sorts after that one, and run client-setup again.")
 	}
-	ours, _ := nomadconfig.Docker(deploynomad.Client) // a test parses it
-	if missing := missingItems(ours, theirs); len(missing) > 0 {
-		isJSON := strings.HasPrefix(strings.TrimLeft(last.text, "\ufeff \t\r\n"), "{")
+	if missing := missingItems(ourDocker(), theirs); len(missing) > 0 {
 		effect := ""
 		if len(theirs.Find("infra_image")) == 0 {
 			effect = "\ninfra_image changes the pause image of all Docker jobs in a bridge or CNI network."
 		}
-		warnings = append(warnings, last.path+` has a plugin "docker" block, so Nomad ignores ours. Pods need the lines below.`+
+		warnings = append(warnings, last.Path+` has a plugin "docker" block, so Nomad ignores ours. Pods need the lines below.`+
 			"\nMerge them into its block config, in place of lines with the same key. Then run: "+restartNomad+effect+"\n\n"+
-			formatItems(missing, "    ", isJSON))
+			formatItems(missing, "    ", last.JSON))
 	}
 	return warnings
 }
@@ -110,13 +107,11 @@ func formatItems(items []hcl1.Item, indent string, isJSON bool) string {
 }
 
 // pauseImageNote says what our settings change for the user's jobs, unless a later file replaces them.
-func pauseImageNote(files []nomadFile) string {
-	for _, f := range files {
-		if theirs, _ := nomadconfig.Docker(f.text); len(theirs.Items) > 0 && filepath.Base(f.path) > settingsFile {
-			return ""
-		}
+func pauseImageNote(files nomadfiles.Files) string {
+	if _, last := files.Plugin("docker"); filepath.Base(last.Path) > settingsFile {
+		return ""
 	}
-	ours, _ := nomadconfig.Docker(deploynomad.Client) // a test parses it
+	ours := ourDocker()
 	return "All Docker jobs in a bridge or CNI network get the pause image " + hcl1.Unquote(ours.Find("infra_image")[0].Values[0]) +
 		".\nWith a mirror or an allowlist, make sure that Docker can pull it before you restart Nomad.\n"
 }

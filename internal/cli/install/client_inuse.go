@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/hcl1"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadfiles"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
@@ -73,18 +74,15 @@ func (c Client) isPodBundle(dir string) bool {
 	return string(runtime) == ours
 }
 
-var nomadDir = regexp.MustCompile(`\b(?:data|alloc)_dir"?\s*[=:]\s*"([^"]+)"`)
-
 // worksHere reports whether a process works in the directory of a task on this Nomad client. A machine can have other
 // clients, such as that of `nomad-kubelet dev`. If our configuration names no directory, their tasks count, too.
 func (c Client) worksHere(process string) bool {
+	files, _ := nomadfiles.Read(nomadfiles.List(c.NomadConfigDir)) // Nomad may have been removed
 	var dirs []string
-	files, _ := os.ReadDir(c.NomadConfigDir) // Nomad may have been removed
-	for _, f := range files {
-		if ext := filepath.Ext(f.Name()); ext == ".hcl" || ext == ".json" {
-			config, _ := os.ReadFile(filepath.Join(c.NomadConfigDir, f.Name()))
-			for _, match := range nomadDir.FindAllSubmatch(comment.ReplaceAll(config, nil), -1) {
-				dirs = append(dirs, string(match[1]))
+	for _, f := range files { // a task can be older than the file that replaces a value
+		for _, item := range slices.Concat(f.Find("data_dir"), f.Find("client", "alloc_dir")) {
+			for _, value := range item.Values {
+				dirs = append(dirs, hcl1.Unquote(value))
 			}
 		}
 	}

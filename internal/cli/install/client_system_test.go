@@ -73,15 +73,17 @@ func TestClientSetupOfSystem(t *testing.T) {
 
 // A client names a CPU model only if its qemu plugin accepts the option.
 func TestClientSetupRespectsAllowlist(t *testing.T) {
+	qemu := func(settings string) string { return "plugin \"qemu\" { config {\n" + settings + "\n} }" }
 	for config, model := range map[string]string{
-		``:                            "max",
-		`args_allowlist = [ ]`:        "max",
-		`  # args_allowlist = ["-m"]`: "max",
-		"args_allowlist = [\n\"-m\", # [1]\n\"-cpu\",\n]":      "max",
-		"args_allowlist = [\n\"-m\",\n# \"-cpu\",\n]":          "",
-		`args_allowlist = ["-m", /* "-cpu" */]`:                "",
-		`plugin "qemu" { config { args_allowlist = ["-m"] } }`: "",
-		`{"address": "http://a/#", "args_allowlist": ["-m"]}`:  "",
+		``:                                  "max",
+		qemu(`args_allowlist = [ ]`):        "max",
+		qemu(`  # args_allowlist = ["-m"]`): "max",
+		qemu("args_allowlist = [\n\"-m\", # [1]\n\"-cpu\",\n]"):                                 "max",
+		qemu("args_allowlist = [\n\"-m\",\n# \"-cpu\",\n]"):                                     "",
+		qemu(`args_allowlist = ["-m", /* "-cpu" */]`):                                           "",
+		`plugin "qemu" { config { args_allowlist = ["-m"] } }`:                                  "",
+		`plugin "other" { config { args_allowlist = ["-m"] } }`:                                 "max",
+		`{"address": "http://a/#", "plugin": {"qemu": {"config": {"args_allowlist": ["-m"]}}}}`: "",
 	} {
 		t.Run("", func(t *testing.T) {
 			c := testClient(t)
@@ -94,7 +96,7 @@ func TestClientSetupRespectsAllowlist(t *testing.T) {
 	}
 	for list, want := range map[string]string{``: "true", `"-uuid", "-global"`: "true", `"-cpu", "-uuid"`: ""} {
 		c := testClient(t)
-		put(t, c.NomadConfigDir+"/own.hcl", "args_allowlist = ["+list+"]")
+		put(t, c.NomadConfigDir+"/own.hcl", qemu("args_allowlist = ["+list+"]"))
 		if out := applied(t, c.Setup); strings.Contains(out, "lacks -global") != (want == "") {
 			t.Errorf("%s: got %s", list, out)
 		}

@@ -1,7 +1,6 @@
 package registrylogin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -11,15 +10,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/distribution/reference"
-	"github.com/hashicorp/hcl/v2"
-	"github.com/hashicorp/hcl/v2/hclparse"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadfiles"
 )
 
 // Nomad is a Nomad client. The block "auth" of its docker plugin can name a Docker configuration and a credential
@@ -84,13 +81,14 @@ func (n *Nomad) Logins(ctx context.Context, image string) ([]inputs.Login, error
 	if err != nil {
 		return nil, err
 	}
-	auth, err := n.auth()
+	files, err := nomadfiles.Read(n.Files())
+	err = errors.Join(err, files.Invalid())
 	var config struct {
 		Auths       Auths
 		CredHelpers map[string]string
 		CredsStore  string
 	}
-	if file := auth["config"]; file != "" {
+	if file := files.DockerAuth("config"); file != "" {
 		data, readErr := os.ReadFile(n.path(file))
 		if readErr == nil && json.Unmarshal(data, &config) != nil {
 			readErr = fmt.Errorf("%s is not a valid Docker configuration", file) // the parser's error can quote a secret
@@ -101,7 +99,7 @@ func (n *Nomad) Logins(ctx context.Context, image string) ([]inputs.Login, error
 	if server == dockerHub {
 		server = "https://index.docker.io/v1/"
 	}
-	for _, helper := range slices.Compact([]string{config.CredHelpers[server], config.CredsStore, auth["helper"]}) {
+	for _, helper := range slices.Compact([]string{config.CredHelpers[server], config.CredsStore, files.DockerAuth("helper")}) {
 		if helper == "" {
 			continue
 		}
@@ -150,62 +148,10 @@ func inPath(env []string, program string) string {
 	return program
 }
 
-// option matches the older form of the settings, in the client's block "options".
-var option = regexp.MustCompile(`(?m)^[^#/\n]*"docker\.auth\.(config|helper)"\s*[=:]\s*"([^"]*)"`)
-
-// auth returns the settings of the block "auth". A later file overrides an earlier one.
-func (n *Nomad) auth() (settings map[string]string, err error) {
-	settings = map[string]string{}
-	for _, file := range n.Files() {
-		data, readErr := os.ReadFile(file)
-		err = errors.Join(err, readErr)
-		for _, m := range option.FindAllSubmatch(data, -1) {
-			settings[string(m[1])] = string(m[2])
-		}
-		parse := hclparse.NewParser().ParseHCL
-		if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
-			parse = hclparse.NewParser().ParseJSON
-		}
-		// Nomad accepts an older HCL, such as keys in quotes. The parser skips the blocks that have them.
-		parsed, _ := parse(data, file)
-		for _, block := range blocks(blocks(blocks([]hcl.Body{parsed.Body}, "plugin", "docker"), "config"), "auth") {
-			attributes, _ := block.JustAttributes()
-			for name, a := range attributes {
-				if v, problems := a.Expr.Value(nil); !problems.HasErrors() && v.Type().FriendlyName() == "string" {
-					settings[name] = v.AsString()
-				}
-			}
-		}
-	}
-	return settings, err
-}
-
 // Files returns the configuration files in the order in which Nomad reads them.
 func (n *Nomad) Files() (files []string) {
 	for _, config := range n.Configs {
-		entries, err := os.ReadDir(n.path(config))
-		if err != nil {
-			files = append(files, n.path(config))
-		}
-		for _, e := range entries {
-			if ext := filepath.Ext(e.Name()); !e.IsDir() && (ext == ".hcl" || ext == ".json") {
-				files = append(files, filepath.Join(n.path(config), e.Name()))
-			}
-		}
+		files = append(files, nomadfiles.List(n.path(config))...)
 	}
 	return files
-}
-
-// blocks returns the bodies of the blocks with a type and labels.
-func blocks(in []hcl.Body, kind string, labels ...string) (out []hcl.Body) {
-	schema := &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{{Type: kind, LabelNames: labels}}}
-	for _, body := range in {
-		content, _, _ := body.PartialContent(schema)
-		for _, b := range content.Blocks {
-			if slices.Equal(b.Labels, labels) {
-				out = append(out, b.Body)
-			}
-		}
-	}
-	return out
 }
