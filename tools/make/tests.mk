@@ -29,6 +29,7 @@ lint-quick:
 	@tools/lint/licences.sh
 	@tools/lint/docs.sh
 	@tools/lint/words.sh
+	@$(GO) -C tools/lint run ./methods large-types.txt $(CURDIR)
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go' -not -path './.dev/*')); \
 	if [ -n "$$bad" ]; then echo "Not formatted, run gofmt -w:"; echo "$$bad"; exit 1; fi
 	$(COMPILE) $(GO) vet $(if $(LINUX),./...,$(PORTABLE))
