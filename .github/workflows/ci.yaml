@@ -52,6 +52,13 @@ jobs:
         with:
           name: logs of ${{ matrix.target }}
           path: logs.tar.gz
+  vulnerabilities:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26"}
+      - run: go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 ./cmd/...
   # Requires the variables IMAGE and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
   release:
     if: github.ref_type == 'tag'
