@@ -36,10 +36,11 @@ lint-quick:
 
 .PHONY: lint-slow
 lint-slow: export GOMEMLIMIT := 5GiB
-lint-slow: $(RELEASED:%=.dev/released/%/go.mod)
+# The API of the last release has passed against those before it.
+lint-slow: .dev/released/$(lastword $(RELEASED))/go.mod
 	@$(GO) -C tools/dashboard run . | cmp - $(DASHBOARD) || { echo "Run make dashboard"; exit 1; }
 	$(COMPILE) $(GO) tool -modfile=tools/lint/go.mod staticcheck ./...
-	$(COMPILE) $(GO) -C tools/lint run ./api api-additions.txt $(CURDIR) $(RELEASED:%=$(CURDIR)/.dev/released/%)
+	$(COMPILE) $(GO) -C tools/lint run ./api api-additions.txt $(CURDIR) $(CURDIR)/$(<D)
 	$(COMPILE) $(GO) -C tools/lint run ./portable $(CURDIR) ./cmd/nomad-kubelet $(CLI_PLATFORMS)
 	$(COMPILE) $(GO) -C tools/lint run ./portable -tests $(CURDIR) '$(PORTABLE)' darwin/arm64
 
