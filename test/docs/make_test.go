@@ -12,7 +12,7 @@ import (
 // inRoot returns the output of a script that runs in the root of the repository, without the variables of a make.
 func inRoot(t *testing.T, script string) string {
 	t.Helper()
-	cmd := exec.Command("sh", "-ec", "unset MAKEFLAGS MAKELEVEL AREA; "+script)
+	cmd := exec.Command("sh", "-ec", "unset MAKEFLAGS MAKELEVEL AREA TEST_FILES; "+script)
 	cmd.Dir, cmd.Stderr = "../..", t.Output()
 	out, err := cmd.Output()
 	if err != nil {
@@ -77,6 +77,27 @@ func TestAreas(t *testing.T) {
 	}
 	if out := inRoot(t, "! make help AREA=vms 2>&1"); !strings.Contains(out, "use one of pods vm") {
 		t.Errorf("an unknown area gives %q", out)
+	}
+}
+
+func TestOnlyChangedFiles(t *testing.T) {
+	const lane = "TEST_FILES='test/e2e/start_test.go test/dev/a_test.go' tools/test/lane.sh test/e2e "
+	if got := inRoot(t, lane+"default echo {}"); !strings.Contains(got, "TestReachDuringPostStart") || strings.Contains(got, "TestRollout") {
+		t.Errorf("got the pattern %s", got)
+	}
+	if got := inRoot(t, lane+"e2e-storage echo {}"); got != "" {
+		t.Errorf("a lane without such tests runs %s", got)
+	}
+}
+
+func TestBudget(t *testing.T) {
+	for part := range strings.FieldsSeq(inRoot(t, "make --silent list-lanes LONG_STAGE=")) {
+		report := func(took string) string {
+			return inRoot(t, "echo ' 9:00 ok "+part+" took "+took+", with 0% idle' | tools/test/budget.sh /dev/stdin")
+		}
+		if quick, slow := report(" 2:20"), report("90:00"); quick != "" || !strings.HasPrefix(slow, "SLOW: "+part+" took 90 ") {
+			t.Errorf("tools/test/budget.txt needs a line for %s: got %q and %q", part, quick, slow)
+		}
 	}
 }
 

@@ -39,8 +39,9 @@ $(LEFT_OUT_rest)
 endef
 LEFT_OUT_rest := CONTRIBUTING.md lists the tests outside CI.
 
-# A variable of this name in the environment must not take tests out of CI.
+# Variables of these names in the environment must not take tests out of CI.
 export AREA :=
+export TEST_FILES :=
 AREAS = $(shell tools/test/area.sh list)
 ifneq ($(AREA),)
 ifneq ($(AREA),$(filter $(AREAS),$(firstword $(AREA))))
@@ -49,7 +50,7 @@ endif
 endif
 
 PLANS := plan-short plan-rest plan-area plan-long
-.PHONY: $(PLANS) test-long test-outside list-lanes
+.PHONY: $(PLANS) test-long test-outside list-lanes deflake
 $(PLANS): export LEFT_OUT = $(LEFT_OUT_$(@:plan-%=%))
 $(PLANS): plan-%: programs
 	@$(MAKE) --no-print-directory -j2 $(NET_BINS) bin/runsc bin/helm bin/cyclonedx-gomod bin/built/gotestsum packages \
@@ -64,3 +65,8 @@ test-outside: ## Run all tests outside CI that have not passed on this commit, w
 # The GitHub workflow has a job for each of these.
 list-lanes: ## List the parts of make test, test-rest and test-long
 	@printf '%s\n' $(foreach plan,short rest long,$(call parts,$(plan)))
+
+SINCE ?= HEAD
+deflake: ## Repeat the end-to-end tests of CI in the files that have changed (as root) [SINCE=COMMIT ROUNDS=2]
+	@MAKE='$(MAKE_COMMAND)' tools/test/deflake.sh '$(SINCE)' $(ROUNDS) \
+		$(filter-out lint-% unit-%,$(call parts,short) $(call parts,rest))

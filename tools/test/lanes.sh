@@ -61,6 +61,7 @@ report() {
 	done
 	printf '\nThe parts:\n'
 	cat "$logs/times"
+	"${0%/*}/budget.sh" "$logs/times"
 	printf '\n%d passed, %d failed, %d skipped\n' "$(count pass)" "$(count fail)" "$(count skip)"
 	printf '\n%s\n' "$LEFT_OUT"
 	[ -n "$failed" ] || return 0
