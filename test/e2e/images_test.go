@@ -313,9 +313,9 @@ func TestImagePolicies(t *testing.T) {
 	wantVersion(t, create(t, kube, ns, pinned), "one")
 }
 
-// Docker Hub counts each GET of a manifest. A public image needs only that of its first pull.
+// Docker Hub counts each GET of a manifest. A public image needs only that of its first pull. The test runs alone,
+// because an image that appears during another pod's pull with a login costs a second one.
 func TestPublicDigestIsFetchedOnce(t *testing.T) {
-	t.Parallel()
 	ns, r := namespace(t, kube), newTestRegistry(t)
 	r.push(t, "public", "one")
 	var gets atomic.Int32
