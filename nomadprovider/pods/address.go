@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -24,33 +25,33 @@ import (
 const reasonNoAddress = "FailedAddress"
 
 // admitAddress adds the address that a VM keeps to the pass and to its new job. It returns false if the pod must wait.
-func (c *Controller) admitAddress(ctx context.Context, p *pass, job *api.Job) (ready bool, err error) {
-	claim := podaddress.Claim(p.pod)
-	if claim == "" || p.driver != translate.DriverQemu {
+func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Job) (ready bool, err error) {
+	claim := podaddress.Claim(p.Pod)
+	if claim == "" || p.Driver != translate.DriverQemu {
 		return true, nil
 	}
-	pv := c.objects.Volume(p.pod, claim)
+	pv := c.objects.Volume(p.Pod, claim)
 	if pv == nil {
 		return false, nil
 	}
 	state := vmaddress.Of(pv)
 	// In a pool, the job's constraint finds a current client for a VM that has its address already.
-	if agentversion.Version(p.profile.Agent).Lacks(agentversion.KeptAddress) &&
-		(p.profile.Client != "" || !state.Address.IsValid()) {
-		c.waitForClients(p.pod.UID)
+	if agentversion.Version(p.Profile.Agent).Lacks(agentversion.KeptAddress) &&
+		(p.Profile.Client != "" || !state.Address.IsValid()) {
+		c.waitForClients(p.Pod.UID)
 		return false, c.reportWaiting(ctx, p, reasonCreating, "the VM cannot keep its address: an agent of Node "+
-			p.pod.Spec.NodeName+" is of an earlier release: upgrade the package on its Nomad clients")
+			p.Pod.Spec.NodeName+" is of an earlier release: upgrade the package on its Nomad clients")
 	}
 	pending, err := podaddress.Ask(ctx, c.Kube, pv)
 	if pending == "" {
-		p.admitted.Address = state.Address
+		p.Admitted.Address = state.Address
 		return true, admission.SetAddress(job, state.Address)
 	}
 	if !apierrors.IsConflict(err) {
-		c.recordSyncError(p.pod, err)
+		c.recordSyncError(p.Pod, err)
 	}
 	if state.Refused != "" {
-		c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
+		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
 	}
 	return false, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, pending))
 }
@@ -65,20 +66,20 @@ func (c *Controller) keptAddress(pod *corev1.Pod) netip.Addr {
 }
 
 // routeAddress brings the address of a VM to its allocation, once that has the reservation.
-func (c *Controller) routeAddress(ctx context.Context, p *pass) error {
-	address := p.admitted.Address
-	if !address.IsValid() || p.alloc == nil || p.alloc.ClientTerminalStatus() || !c.objects.Watch(c.runCtx, p.pod) {
+func (c *Controller) routeAddress(ctx context.Context, p *pass.Pass) error {
+	address := p.Admitted.Address
+	if !address.IsValid() || p.Alloc == nil || p.Alloc.ClientTerminalStatus() || !c.objects.Watch(c.runCtx, p.Pod) {
 		return nil
 	}
-	pv := c.objects.Volume(p.pod, podaddress.Claim(p.pod))
-	switch holder, _ := c.Ledger.Get(p.pod.UID); {
-	case pv == nil || holder.Allocation != p.alloc.ID:
+	pv := c.objects.Volume(p.Pod, podaddress.Claim(p.Pod))
+	switch holder, _ := c.Ledger.Get(p.Pod.UID); {
+	case pv == nil || holder.Allocation != p.Alloc.ID:
 		return nil
 	case vmaddress.Of(pv).Address == address:
 		return podaddress.Route(ctx, c.Kube, pv, address, vmaddress.User{
-			Client: p.alloc.NodeID, Allocation: p.alloc.ID, Created: time.Unix(0, p.alloc.CreateTime).Unix(),
+			Client: p.Alloc.NodeID, Allocation: p.Alloc.ID, Created: time.Unix(0, p.Alloc.CreateTime).Unix(),
 		})
-	case !p.anyStarted():
+	case !p.AnyStarted():
 		return c.withdraw(ctx, p)
 	}
 	return fmt.Errorf("the VM is unreachable, because PersistentVolume %s no longer has its address %s: delete the pod",

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -32,12 +33,12 @@ func TestAddressFromRecord(t *testing.T) {
 			ClientStatus: api.AllocClientStatusRunning, NetworkStatus: &api.AllocNetworkStatus{Address: fromNomad},
 			TaskStates: map[string]*api.TaskState{"c": {State: "running"}},
 		}
-		p := &pass{
-			pod:   &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}},
-			alloc: a, entry: allocs.Entry{Allocs: []*api.Allocation{a}}, driver: translate.DriverDocker,
+		p := &pass.Pass{
+			Pod:   &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}},
+			Alloc: a, Entry: allocs.Entry{Allocs: []*api.Allocation{a}}, Driver: translate.DriverDocker,
 		}
 		c.observe(p)
-		if got := p.alloc.NetworkStatus.Address; got != want {
+		if got := p.Alloc.NetworkStatus.Address; got != want {
 			t.Errorf("with %q from Nomad: got %q, want %q", fromNomad, got, want)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // A pod is admitted once, when it gets its job. The job has the record of that; see package admission.
@@ -64,10 +65,10 @@ func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record 
 }
 
 // recordIgnored records an event for each change of annotations that has no effect.
-func (c *Controller) recordIgnored(p *pass) {
-	seen := c.annotated.swap(p.pod.UID, annotations.Free.Replace(p.current.Annotations, nil))
-	if names := p.admitted.Ignored(p.current, seen); len(names) > 0 {
-		c.Recorder.Eventf(p.pod, corev1.EventTypeWarning, reasonIgnored,
-			"The change of %s has no effect on this pod: recreate the pod", truncate(strings.Join(names, ", "), 800))
+func (c *Controller) recordIgnored(p *pass.Pass) {
+	seen := c.annotated.swap(p.Pod.UID, annotations.Free.Replace(p.Current.Annotations, nil))
+	if names := p.Admitted.Ignored(p.Current, seen); len(names) > 0 {
+		c.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, reasonIgnored,
+			"The change of %s has no effect on this pod: recreate the pod", pass.Truncate(strings.Join(names, ", "), 800))
 	}
 }

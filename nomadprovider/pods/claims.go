@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -35,15 +36,10 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 	}
 }
 
-// mayHaveRun reports whether the pod's allocation may have used its volumes.
-func (p *pass) mayHaveRun() bool {
-	return p.anyStarted() || !podclaims.NeedsFiles(p.entry.Job, p.driver == translate.DriverQemu)
-}
-
-func (p *pass) forClaims() podclaims.Pod {
+func forClaims(p *pass.Pass) podclaims.Pod {
 	return podclaims.Pod{
-		Pod: p.pod, VM: p.driver == translate.DriverQemu, Profile: &p.profile, Entry: p.entry, Alloc: p.alloc,
-		MayHaveRun: p.mayHaveRun(), Address: p.admitted.Address,
+		Pod: p.Pod, VM: p.Driver == translate.DriverQemu, Profile: &p.Profile, Entry: p.Entry, Alloc: p.Alloc,
+		MayHaveRun: p.MayHaveRun(), Address: p.Admitted.Address,
 	}
 }
 
@@ -69,33 +65,23 @@ func (c *Controller) awaitsLedger(uid types.UID, pod *corev1.Pod) bool {
 }
 
 // needsMounts reports whether the pod's allocation can use volumes that the agent mounts.
-func (c *Controller) needsMounts(p *pass) bool {
-	return len(p.admitted.Mounts) > 0 && c.claims.Mounts.Wanted(p.forClaims())
+func (c *Controller) needsMounts(p *pass.Pass) bool {
+	return len(p.Admitted.Mounts) > 0 && c.claims.Mounts.Wanted(forClaims(p))
 }
 
 // sendMounts sends the pod's reservation and its volumes to the agent, unless it has them.
-func (c *Controller) sendMounts(ctx context.Context, p *pass, in translate.Inputs) error {
+func (c *Controller) sendMounts(ctx context.Context, p *pass.Pass, in translate.Inputs) error {
 	if filesTarget(p) != "" {
-		if err := c.claims.Tell(ctx, p.forClaims(), p.agentPod()); err != nil {
+		if err := c.claims.Tell(ctx, forClaims(p), p.AgentPod()); err != nil {
 			return err
 		}
 	}
 	if !c.needsMounts(p) {
 		return nil
 	}
-	request := p.admitted.MountRequest(p.pod, in)
-	c.objects.AddMountSecrets(c.runCtx, p.pod, request.Volumes)
-	return c.claims.Mounts.Send(ctx, p.forClaims(), p.agentPod(), request)
-}
-
-// lostMount says which mount of a pod has died, or returns "".
-func (p *pass) lostMount() string {
-	for _, k := range p.containers {
-		if k.Run.LostMount != "" && !p.alloc.ClientTerminalStatus() && !p.entry.Job.Stopped {
-			return k.Run.LostMount
-		}
-	}
-	return ""
+	request := p.Admitted.MountRequest(p.Pod, in)
+	c.objects.AddMountSecrets(c.runCtx, p.Pod, request.Volumes)
+	return c.claims.Mounts.Send(ctx, forClaims(p), p.AgentPod(), request)
 }
 
 // waitForClients marks the pod as waiting for a suitable Nomad client. The next call of [Controller.RequeueWaiting]

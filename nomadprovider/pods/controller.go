@@ -39,6 +39,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -313,7 +314,7 @@ func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Alloc
 	pod := *cached
 	pod.Status = *cmp.Or(c.statuses.get(pod.UID), &pod.Status)
 	entry, _ := c.jobs.Get(pod.UID)
-	return &pod, podAlloc(&pod, entry), nil
+	return &pod, pass.PodAlloc(&pod, entry), nil
 }
 
 // Pods returns the pods of a node.

@@ -16,27 +16,28 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // terminate stops the containers of a pod that is being deleted. When they have exited, it reports the final status and
 // removes the pod.
-func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, error) {
-	if !p.registered {
-		return 0, c.removePod(ctx, p, p.pod.Status)
+func (c *Controller) terminate(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	if !p.Registered {
+		return 0, c.removePod(ctx, p, p.Pod.Status)
 	}
-	if p.alloc == nil {
-		if err := c.stopJob(ctx, p.entry.Job); err != nil {
+	if p.Alloc == nil {
+		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 		return c.terminateUnplaced(ctx, p)
 	}
-	requeueAfter, err := c.endContainers(ctx, p, podview.GracePeriod(p.pod))
+	requeueAfter, err := c.endContainers(ctx, p, podview.GracePeriod(p.Pod))
 	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := c.facts(p)
-	status := translate.Status(p.pod, p.alloc, facts)
-	if err == nil && len(liveAll(p.entry)) == 0 || c.endOverdue(ctx, p) {
-		return 0, c.removePod(ctx, p, translate.FinalStatus(p.pod, status, facts))
+	status := translate.Status(p.Pod, p.Alloc, facts)
+	if err == nil && len(liveAll(p.Entry)) == 0 || c.endOverdue(ctx, p) {
+		return 0, c.removePod(ctx, p, translate.FinalStatus(p.Pod, status, facts))
 	}
 	if _, delay, _ := c.statusView(p); delay > 0 {
 		return sooner(requeueAfter, delay), err
@@ -46,8 +47,8 @@ func (c *Controller) terminate(ctx context.Context, p *pass) (time.Duration, err
 
 // terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So
 // terminateUnplaced first asks Nomad directly, and keeps the pod if its job has an allocation.
-func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Duration, error) {
-	job := p.entry.Job
+func (c *Controller) terminateUnplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	job := p.Entry.Job
 	q := (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx)
 	stubs, _, err := c.Nomad.Jobs().Allocations(job.ID, true, q)
 	if err != nil && !connect.NotFound(err) {
@@ -59,20 +60,20 @@ func (c *Controller) terminateUnplaced(ctx context.Context, p *pass) (time.Durat
 			return time.Second, nil
 		}
 	}
-	return 0, c.removePod(ctx, p, p.pod.Status)
+	return 0, c.removePod(ctx, p, p.Pod.Status)
 }
 
 // removePod reports the last status and removes the pod from the API server. That status always has a terminal phase,
 // because the Job controller may wait for one (pkg/kubelet/status/status_manager.go, TerminatePod).
-func (c *Controller) removePod(ctx context.Context, p *pass, last corev1.PodStatus) error {
-	pod := p.pod
+func (c *Controller) removePod(ctx context.Context, p *pass.Pass, last corev1.PodStatus) error {
+	pod := p.Pod
 	if last.Phase != corev1.PodSucceeded && last.Phase != corev1.PodFailed {
 		last = translate.FinalStatus(pod, last, c.facts(p))
 	}
 	if err := c.patchStatus(ctx, p, last); err != nil {
 		return err
 	}
-	if !c.claims.Mounts.Unmounted(pod.UID, p.entry) {
+	if !c.claims.Mounts.Unmounted(pod.UID, p.Entry) {
 		return nil
 	}
 	return c.deletePod(ctx, pod, new(int64(0)))
@@ -101,16 +102,11 @@ type deletion struct {
 	pod                           *corev1.Pod
 }
 
-// deletedByForce reports whether a pod is gone, or is kept only by its finalizers.
-func deletedByForce(pod *corev1.Pod) bool {
-	return pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
-}
-
 func (c *Controller) markDeleted(pod *corev1.Pod) {
 	namespace := c.profile(pod).Namespace
 	c.expectNoJob(pod.UID, namespace)
 	c.deletions.swap(pod.UID, deletion{
-		deleted: true, forced: deletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
+		deleted: true, forced: pass.DeletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
 		namespace: namespace, driver: c.driver(pod), pod: pod,
 	})
 }

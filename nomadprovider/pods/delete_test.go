@@ -335,7 +335,7 @@ func TestStartAgain(t *testing.T) {
 	}
 	// If a container has started once, the job is not recreated.
 	started := newAlloc("a3", "failed", tasks{"web": ended(5, epoch, epoch.Add(time.Second))})
-	if r.newPass(pod, allocs.Entry{Allocs: []*api.Allocation{started}}, true).failedToStart() {
+	if r.newPass(pod, allocs.Entry{Allocs: []*api.Allocation{started}}, true).FailedToStart() {
 		t.Error("a pod that has run would run again")
 	}
 }

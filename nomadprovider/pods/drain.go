@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // Nomad does not migrate the allocations of pods (see translate.Job). It stops them only at the deadline of the drain.
@@ -23,12 +24,12 @@ const (
 )
 
 // drain evicts a pod if its client is being drained.
-func (c *Controller) drain(ctx context.Context, p *pass) (retryAfter time.Duration) {
-	if p.alloc == nil || p.alloc.ClientTerminalStatus() {
+func (c *Controller) drain(ctx context.Context, p *pass.Pass) (retryAfter time.Duration) {
+	if p.Alloc == nil || p.Alloc.ClientTerminalStatus() {
 		return 0
 	}
-	pod := p.pod
-	client, _ := c.Fleet.Client(p.alloc.NodeID)
+	pod := p.Pod
+	client, _ := c.Fleet.Client(p.Alloc.NodeID)
 	if !client.Draining {
 		return 0
 	}
@@ -39,7 +40,7 @@ func (c *Controller) drain(ctx context.Context, p *pass) (retryAfter time.Durati
 	}
 	switch err := c.AsNode.Evict(ctx, pod); {
 	case err == nil:
-		c.once.Event(pod, podevents.Client, corev1.EventTypeNormal, reasonDrained,
+		c.once.Event(pod, podevents.Client, corev1.EventTypeNormal, pass.ReasonDrained,
 			"Evicted: Nomad client "+client.Name+" is being drained")
 	case !apierrors.IsNotFound(err):
 		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDrainBlocked,

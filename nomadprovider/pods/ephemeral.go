@@ -13,6 +13,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -32,37 +33,31 @@ const (
 )
 
 // syncEphemeral takes the next step for every ephemeral container of the pod.
-func (c *Controller) syncEphemeral(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
-	p.ephemeral = map[string]translate.EphemeralFacts{}
+func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+	p.Ephemeral = map[string]translate.EphemeralFacts{}
 	var errs []error
-	for i := range p.pod.Spec.EphemeralContainers {
-		ec := &p.pod.Spec.EphemeralContainers[i]
+	for i := range p.Pod.Spec.EphemeralContainers {
+		ec := &p.Pod.Spec.EphemeralContainers[i]
 		f, wait, err := c.syncEphemeralContainer(ctx, p, ec)
-		p.ephemeral[ec.Name], requeueAfter, errs = f, sooner(requeueAfter, wait), append(errs, err)
+		p.Ephemeral[ec.Name], requeueAfter, errs = f, sooner(requeueAfter, wait), append(errs, err)
 	}
-	if finished(p.pod) {
+	if finished(p.Pod) {
 		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
 		_, err := c.readOutputs(ctx, p)
 		_, _, wait := c.statusView(p)
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
-		status := *p.pod.Status.DeepCopy()
-		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.pod, c.facts(p))
+		status := *p.Pod.Status.DeepCopy()
+		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.Pod, c.facts(p))
 		errs = append(errs, c.patchStatus(ctx, p, status))
 	}
 	return requeueAfter, errors.Join(errs...)
 }
 
-// ending reports whether the pod is terminating or has ended. Its ephemeral containers must then end, too.
-func (p *pass) ending() bool {
-	return p.pod.DeletionTimestamp != nil || finished(p.pod) || p.entry.Job.ID == "" || p.entry.Job.Stopped ||
-		p.alloc != nil && p.alloc.ClientTerminalStatus()
-}
-
 func (c *Controller) syncEphemeralContainer(
-	ctx context.Context, p *pass, ec *corev1.EphemeralContainer,
+	ctx context.Context, p *pass.Pass, ec *corev1.EphemeralContainer,
 ) (f translate.EphemeralFacts, requeueAfter time.Duration, err error) {
-	job, registered := p.entry.Ephemeral[ec.Name]
-	status := translate.EphemeralStatus(p.pod, ec.Name)
+	job, registered := p.Entry.Ephemeral[ec.Name]
+	status := translate.EphemeralStatus(p.Pod, ec.Name)
 	if len(job.Allocs) > 0 {
 		f.Alloc = job.Allocs[0]
 	}
@@ -70,7 +65,7 @@ func (c *Controller) syncEphemeralContainer(
 	case !registered && status.State.Terminated != nil:
 	case !registered && status.ContainerID != "":
 		f.State, err = c.lostEphemeral(ctx, p, ec.Name, status.ContainerID)
-	case p.ending():
+	case p.Ending():
 		if registered {
 			requeueAfter, err = c.endEphemeral(ctx, p, job)
 		}
@@ -92,26 +87,26 @@ func waitingFor(reason, message string) corev1.ContainerState {
 
 // endEphemeral stops the job of an ephemeral container. If the pod is deleted or evicted, endEphemeral also kills the
 // container when the pod's grace period ends, because Nomad might kill it too late.
-func (c *Controller) endEphemeral(ctx context.Context, p *pass, job allocs.Entry) (time.Duration, error) {
+func (c *Controller) endEphemeral(ctx context.Context, p *pass.Pass, job allocs.Entry) (time.Duration, error) {
 	if err := c.stopJob(ctx, job.Job); err != nil {
 		return 0, err
 	}
-	if left := live(job); len(left) > 0 && p.pod.Status.Reason == reasonEvicted {
-		return c.killAt(ctx, p.driver, left[0], c.endBy(p.pod.UID, evictionGrace).at)
+	if left := live(job); len(left) > 0 && p.Pod.Status.Reason == pass.ReasonEvicted {
+		return c.killAt(ctx, p.Driver, left[0], c.endBy(p.Pod.UID, evictionGrace).at)
 	}
-	end := c.endings.get(p.pod.UID).at // if the period begins later in this pass, the pod is requeued at its end
-	if left := live(job); len(left) > 0 && p.pod.DeletionTimestamp != nil && !end.IsZero() {
-		return c.killAt(ctx, p.driver, left[0], end)
+	end := c.endings.get(p.Pod.UID).at // if the period begins later in this pass, the pod is requeued at its end
+	if left := live(job); len(left) > 0 && p.Pod.DeletionTimestamp != nil && !end.IsZero() {
+		return c.killAt(ctx, p.Driver, left[0], end)
 	}
 	return 0, nil
 }
 
 // lostEphemeral returns a terminated state for an ephemeral container whose job has vanished after the container ran.
 func (c *Controller) lostEphemeral(
-	ctx context.Context, p *pass, name, containerID string,
+	ctx context.Context, p *pass.Pass, name, containerID string,
 ) (corev1.ContainerState, error) {
-	id := translate.EphemeralJobID(c.Cluster, p.pod.UID, name)
-	if err := c.confirmLost(ctx, p.profile.Namespace, id); err != nil {
+	id := translate.EphemeralJobID(c.Cluster, p.Pod.UID, name)
+	if err := c.confirmLost(ctx, p.Profile.Namespace, id); err != nil {
 		return corev1.ContainerState{}, err
 	}
 	state := c.terminated(reasonUnknown, "Nomad no longer has job "+id)
@@ -122,20 +117,20 @@ func (c *Controller) lostEphemeral(
 // terminated returns the state of a container that cannot run.
 func (c *Controller) terminated(reason, message string) corev1.ContainerState {
 	return corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
-		ExitCode: exitCannotRun, Reason: reason, Message: truncate(message, 2000),
+		ExitCode: exitCannotRun, Reason: reason, Message: pass.Truncate(message, 2000),
 		FinishedAt: metav1.NewTime(c.Clock.Now().Truncate(time.Second)),
 	}}
 }
 
 // startEphemeral registers the container's job as soon as the container can start.
 func (c *Controller) startEphemeral(
-	ctx context.Context, p *pass, ec *corev1.EphemeralContainer,
+	ctx context.Context, p *pass.Pass, ec *corev1.EphemeralContainer,
 ) (state corev1.ContainerState, err error) {
-	if !p.anyStarted() { // the container joins the pod's namespaces
+	if !p.AnyStarted() { // the container joins the pod's namespaces
 		return waitingFor(reasonCreating, "no container of the pod has started yet"), nil
 	}
 	if target := ec.TargetContainerName; target != "" {
-		if !slices.ContainsFunc(p.runs(), func(r Run) bool { return r.Container == target }) {
+		if !slices.ContainsFunc(runningContainers(p), func(r Run) bool { return r.Container == target }) {
 			return waitingFor(reasonCreating, fmt.Sprintf("target container %q is not running", target)), nil
 		}
 	}
@@ -143,29 +138,29 @@ func (c *Controller) startEphemeral(
 	if err != nil || !ready {
 		return state, err
 	}
-	namespace := p.profile.Namespace
-	alloc := *p.alloc // the cache omits the job
+	namespace := p.Profile.Namespace
+	alloc := *p.Alloc // the cache omits the job
 	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
 	if alloc.Job, _, err = c.Nomad.Jobs().Info(alloc.JobID, q); err != nil {
 		return state, fmt.Errorf("read job %s: %w", alloc.JobID, err)
 	}
-	result, err := translate.EphemeralJob(p.pod, ec.Name, &alloc, in)
+	result, err := translate.EphemeralJob(p.Pod, ec.Name, &alloc, in)
 	if err == nil {
-		_, err = c.writer.Sync(ctx, c.Nomad, namespace, *result.Job.ID, p.pod, result.Items, projection.Fresh)
+		_, err = c.writer.Sync(ctx, c.Nomad, namespace, *result.Job.ID, p.Pod, result.Items, projection.Fresh)
 	}
 	if err != nil {
-		return c.ephemeralStartError(p.pod, ec.Name, err)
+		return c.ephemeralStartError(p.Pod, ec.Name, err)
 	}
 	if state.Waiting = c.awaitImage(p, ec.Name); state.Waiting != nil {
 		return state, nil
 	}
 	id := *result.Job.ID
-	created, err := c.register(ctx, p.pod.UID, namespace, result.Job)
+	created, err := c.register(ctx, p.Pod.UID, namespace, result.Job)
 	switch {
 	case created:
-		c.recordApproximations(p.pod, id, result.Notes)
+		c.recordApproximations(p.Pod, id, result.Notes)
 	case jobRejected(err):
-		state = c.failEphemeral(p.pod, ec.Name, reasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
+		state = c.failEphemeral(p.Pod, ec.Name, reasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
 		return state, c.deleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
 	case err != nil:
 		return state, fmt.Errorf("register job %s: %w", id, err)
@@ -197,16 +192,16 @@ func (c *Controller) ephemeralStartError(pod *corev1.Pod, name string, err error
 
 // failEphemeral records an event for a container that cannot run, and returns its state. The pod continues to run.
 func (c *Controller) failEphemeral(pod *corev1.Pod, name, reason, message string) corev1.ContainerState {
-	c.Recorder.Event(pod, corev1.EventTypeWarning, reason, truncate("ephemeral container "+name+": "+message, 1000))
+	c.Recorder.Event(pod, corev1.EventTypeWarning, reason, pass.Truncate("ephemeral container "+name+": "+message, 1000))
 	return c.terminated(reason, message)
 }
 
 // recreateEphemeral retries an ephemeral container that failed to start. It waits for a back-off, and then purges the
 // job. The purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateEphemeral(
-	ctx context.Context, p *pass, job allocs.Entry,
+	ctx context.Context, p *pass.Pass, job allocs.Entry,
 ) (failures uint64, requeueAfter time.Duration, err error) {
-	r := c.countFailure(p.pod.UID, job.Job.ID, job.Allocs[0].ID, false)
+	r := c.countFailure(p.Pod.UID, job.Job.ID, job.Allocs[0].ID, false)
 	if left := r.at.Sub(c.Clock.Now()); left > 0 {
 		return uint64(r.failures), left, c.stopJob(ctx, job.Job)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -321,7 +322,7 @@ func TestEphemeralOfAFailedPod(t *testing.T) {
 	r := newFixture(t)
 	pod := r.createWithEphemeral(nil)
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "running", running(0, epoch)))
-	if err := r.fail(ctx, r.unregistered(pod), reasonReplaced, "x"); err != nil {
+	if err := r.fail(ctx, r.unregistered(pod), pass.ReasonReplaced, "x"); err != nil {
 		t.Fatal(err)
 	}
 	pod = r.read(pod)
@@ -338,11 +339,11 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 	r := newFixture(t)
 	pod := r.createWithEphemeral(func(p *corev1.Pod, _ *corev1.EphemeralContainer) { deleting(5)(p) })
 	e := withEphemeral(webRunning(), "running", running(0, epoch))
-	pass := func(e allocs.Entry) time.Duration {
+	step := func(e allocs.Entry) time.Duration {
 		delay := r.must(r.syncEphemeral(ctx, r.newPass(r.read(pod), e, true)))
 		return sooner(delay, r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))))
 	}
-	if left := pass(e); left != 5*time.Second+agentOvertime {
+	if left := step(e); left != 5*time.Second+agentOvertime {
 		t.Errorf("requeue after %s", left)
 	}
 	r.wantRequests("DELETE job/" + debugJob)
@@ -352,7 +353,7 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 	e.Ephemeral["dbg"] = c
 	e.Allocs = []*api.Allocation{newAlloc("a1", "complete", tasks{"web": ended(143, epoch, epoch)})}
 	r.clock.Step(6 * time.Second)
-	pass(e)
+	step(e)
 	r.wantRequests("PUT client/allocation/e1/signal dbg SIGKILL")
 	for _, a := range r.kube.Actions() {
 		if a.GetVerb() == "delete" {
@@ -361,7 +362,7 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 	}
 	c.Allocs = []*api.Allocation{newAlloc("e1", "complete", tasks{"dbg": ended(137, epoch, epoch)})}
 	e.Ephemeral["dbg"] = c
-	pass(e)
+	step(e)
 	if !slices.ContainsFunc(r.kube.Actions(), func(a clienttesting.Action) bool { return a.GetVerb() == "delete" }) {
 		t.Error("the pod was not removed")
 	}
@@ -447,7 +448,7 @@ func TestTroubleOfEphemeralIsNotThePods(t *testing.T) {
 	if _, err := r.reconcile(ctx, debugUID); err == nil || !strings.Contains(err.Error(), debugJob) {
 		t.Errorf("%v", err)
 	}
-	if st := r.read(pod).Status; st.Phase != corev1.PodFailed || st.Reason != reasonLost {
+	if st := r.read(pod).Status; st.Phase != corev1.PodFailed || st.Reason != pass.ReasonLost {
 		t.Errorf("%+v", st)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -27,10 +28,10 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 	}
 	statuses := slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 	images := map[string]string{}
-	for _, ct := range containersOf(old) {
+	for _, ct := range pass.ContainersOf(old) {
 		images[ct.Name] = ct.Image
 	}
-	for _, ct := range containersOf(pod) {
+	for _, ct := range pass.ContainersOf(pod) {
 		if images[ct.Name] == ct.Image {
 			continue
 		}
@@ -39,7 +40,7 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 		started := slices.ContainsFunc(statuses, func(s corev1.ContainerStatus) bool {
 			return s.ContainerID != "" && (s.Name == ct.Name || entry.Job.Layout < translate.LayoutInputs)
 		})
-		p := &pass{entry: entry, registered: true, alloc: podAlloc(pod, entry), driver: c.driver(pod)}
+		p := &pass.Pass{Entry: entry, Registered: true, Alloc: pass.PodAlloc(pod, entry), Driver: c.driver(pod)}
 		if started && !c.followsImages(p) {
 			c.Recorder.Eventf(pod, corev1.EventTypeWarning, reasonImage,
 				"Container %s keeps its image until the pod is recreated: it is a VM or a mock, or its job or its client is "+
@@ -82,7 +83,7 @@ func containerRef(pod *corev1.Pod, container string) *corev1.ObjectReference {
 // (pkg/kubelet/events/event.go).
 func (c *Controller) recordContainerEvents(pod *corev1.Pod, status *corev1.PodStatus) {
 	for _, e := range append(containerEvents(&pod.Status, status), resizeEvents(&pod.Status, status)...) {
-		c.Recorder.Event(pod, e.kind, e.reason, truncate(e.message, 900))
+		c.Recorder.Event(pod, e.kind, e.reason, pass.Truncate(e.message, 900))
 	}
 }
 

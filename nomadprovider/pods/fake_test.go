@@ -32,6 +32,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -303,7 +304,7 @@ func (r *fixture) mirror(a *api.Allocation) {
 	}
 }
 
-func (r *fixture) newPass(pod *corev1.Pod, e allocs.Entry, registered bool) *pass {
+func (r *fixture) newPass(pod *corev1.Pod, e allocs.Entry, registered bool) *pass.Pass {
 	for _, job := range append(slices.Collect(maps.Values(e.Ephemeral)), e) {
 		for _, a := range job.Allocs {
 			r.mirror(a)
@@ -569,7 +570,9 @@ func (r *fixture) patches() []string {
 }
 
 // unregistered returns a pass for a pod without a job.
-func (r *fixture) unregistered(pod *corev1.Pod) *pass { return r.newPass(pod, allocs.Entry{}, false) }
+func (r *fixture) unregistered(pod *corev1.Pod) *pass.Pass {
+	return r.newPass(pod, allocs.Entry{}, false)
+}
 
 // mustSync syncs a pod with an entry, and returns the requested delay.
 func (r *fixture) mustSync(pod *corev1.Pod, e allocs.Entry) time.Duration {

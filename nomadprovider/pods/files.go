@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -40,14 +41,14 @@ type files struct {
 
 // adopt takes over the stamp that the agent has reported when it connected, so that a running pod needs neither a
 // transfer nor new tokens. That report is out of date after any attempt to send other files.
-func (f *files) adopt(p *pass) (adopted bool) {
-	if f.cancel != nil || !f.retryAt.IsZero() || p.awaitsInputs() {
+func (f *files) adopt(p *pass.Pass) (adopted bool) {
+	if f.cancel != nil || !f.retryAt.IsZero() || p.AwaitsInputs() {
 		return false
 	}
-	for _, k := range p.containers {
+	for _, k := range p.Containers {
 		stamp := k.Run.Files
 		if !k.Ephemeral && k.Run.Running() && stamp.Sum != "" && cmp.Or(f.stamp.Sum, stamp.Sum) == stamp.Sum {
-			adopted, f.stamp, f.aliasMissed = true, stamp, p.containers.AliasMissed()
+			adopted, f.stamp, f.aliasMissed = true, stamp, p.Containers.AliasMissed()
 		}
 	}
 	return adopted
@@ -68,14 +69,14 @@ const (
 )
 
 // filesTarget returns the ID of the allocation that needs the pod's files, or "" if no allocation can use them now.
-func filesTarget(p *pass) string {
+func filesTarget(p *pass.Pass) string {
 	switch {
-	case p.alloc == nil || p.alloc.ClientTerminalStatus():
+	case p.Alloc == nil || p.Alloc.ClientTerminalStatus():
 		return ""
-	case p.driver == translate.DriverQemu && !p.agentPod().HostNetwork && p.alloc.NetworkStatus == nil:
+	case p.Driver == translate.DriverQemu && !p.AgentPod().HostNetwork && p.Alloc.NetworkStatus == nil:
 		return "" // the pod is requeued when Nomad reports the allocation's network
-	case p.driver == translate.DriverDocker || p.driver == translate.DriverQemu:
-		return p.alloc.ID
+	case p.Driver == translate.DriverDocker || p.Driver == translate.DriverQemu:
+		return p.Alloc.ID
 	}
 	return ""
 }
@@ -99,48 +100,48 @@ func (c *Controller) AgentConnected(client string) {
 
 // sendFiles sends changed files of the pod to the agent. It returns the time until the next token refresh or retry.
 func (c *Controller) sendFiles(
-	ctx context.Context, p *pass, f *translate.Files,
+	ctx context.Context, p *pass.Pass, f *translate.Files,
 ) (requeueAfter time.Duration, err error) {
 	target := filesTarget(p)
 	if f == nil || target == "" {
 		return 0, nil
 	}
-	if network := p.alloc.NetworkStatus; f.VM != nil && network != nil {
+	if network := p.Alloc.NetworkStatus; f.VM != nil && network != nil {
 		f.VM.Address = network.Address
 		if f.VM.Guest != nil && len(f.VM.Guest.Servers) == 0 && network.DNS != nil {
 			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, slices.Concat(network.DNS.Searches, f.VM.Guest.Searches)
 		}
 	}
 	offerNewJob(f.VM)
-	podaddress.Describe(f.VM, p.admitted.Address)
-	f, size, err := c.writer.Fit(ctx, p.pod, f)
+	podaddress.Describe(f.VM, p.Admitted.Address)
+	f, size, err := c.writer.Fit(ctx, p.Pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
-		c.once.FailedMount(p.pod, err.Error())
-		if f == nil || !p.anyStarted() { // the first start needs all volumes
+		c.once.FailedMount(p.Pod, err.Error())
+		if f == nil || !p.AnyStarted() { // the first start needs all volumes
 			return 0, nil
 		}
 	} else if err != nil {
 		return 0, err
 	}
 	if size > largeList {
-		release, ok := c.encoding.TryAcquire(p.pod.Namespace, int64(min(size, mostEncoded)))
+		release, ok := c.encoding.TryAcquire(p.Pod.Namespace, int64(min(size, mostEncoded)))
 		if !ok {
-			c.markDirty(p.pod.UID)
+			c.markDirty(p.Pod.UID)
 			return encodingRetry, nil
 		}
 		defer release()
 	}
-	sum, err := c.writer.Sum(ctx, p.pod, f)
+	sum, err := c.writer.Sum(ctx, p.Pod, f)
 	if err != nil {
 		return 0, err
 	}
 	var has bool
 	var was files
-	c.sent.Update(p.pod.UID, target, func(r *podagents.Record) {
-		was = c.files.update(p.pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
+	c.sent.Update(p.Pod.UID, target, func(r *podagents.Record) {
+		was = c.files.update(p.Pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
 		has = r.Files
 	})
-	if has && was.stamp.Sum == sum && p.containers.AliasMissed() <= was.aliasMissed {
+	if has && was.stamp.Sum == sum && p.Containers.AliasMissed() <= was.aliasMissed {
 		if was.stamp.Refresh.IsZero() {
 			return 0, nil
 		}
@@ -148,25 +149,25 @@ func (c *Controller) sendFiles(
 			return left, nil
 		}
 	}
-	list, tokens, refreshAfter, err := c.writer.Files(ctx, p.pod, f, was.tokens)
+	list, tokens, refreshAfter, err := c.writer.Files(ctx, p.Pod, f, was.tokens)
 	if err != nil {
 		return 0, err
 	}
-	now := files{tokens: tokens, aliasMissed: p.containers.AliasMissed()}
+	now := files{tokens: tokens, aliasMissed: p.Containers.AliasMissed()}
 	if now.stamp, err = projection.StampOf(list); err != nil {
 		return 0, err
 	}
 	send := func(ctx context.Context) time.Duration {
-		write := func() error { return c.agents.WriteVolumes(ctx, p.agentPod(), list) }
+		write := func() error { return c.agents.WriteVolumes(ctx, p.AgentPod(), list) }
 		if err := panics.Catch(write); !errors.Is(ctx.Err(), context.Canceled) { // otherwise, the pod is forgotten
-			return c.filesSent(p.pod, target, now, err)
+			return c.filesSent(p.Pod, target, now, err)
 		}
 		return 0
 	}
 	if f.VM == nil {
 		return sooner(refreshAfter, send(ctx)), nil
 	}
-	return sooner(refreshAfter, c.sendVMFiles(p.pod, f.VM.Image != nil || len(f.VM.CDs) > 0, send)), nil
+	return sooner(refreshAfter, c.sendVMFiles(p.Pod, f.VM.Image != nil || len(f.VM.CDs) > 0, send)), nil
 }
 
 // sendVMFiles starts sending a VM's files in the background, unless a transfer is already running. After a failed

@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -100,57 +101,57 @@ func (c *Controller) expectsAgent(id string) bool {
 }
 
 // endContainers stops all containers of a pod. Containers that still run after the grace period are killed.
-func (c *Controller) endContainers(ctx context.Context, p *pass, grace time.Duration) (time.Duration, error) {
-	uid, outdated := p.pod.UID, c.reportsOutdated(p)
-	stops := p.vmWaits() && !outdated
-	if (sharing{c}).keepsRoom(p.pod, p.entry, stops) {
+func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time.Duration) (time.Duration, error) {
+	uid, outdated := p.Pod.UID, c.reportsOutdated(p)
+	stops := p.VMWaits() && !outdated
+	if (sharing{c}).keepsRoom(p.Pod, p.Entry, stops) {
 		return holdPoll, nil
 	}
 	if stops {
-		if err := c.stopJob(ctx, p.entry.Job); err != nil {
+		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
-		return c.killAt(ctx, p.driver, p.alloc, c.endBy(uid, 0).at)
+		return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(uid, 0).at)
 	}
 	switch {
-	case p.entry.Job.Stopped:
-	case outdated || p.containers.Any((*podview.Container).MayRun):
-		err := c.askAgent(ctx, uid, p.agentPod(), grace)
+	case p.Entry.Job.Stopped:
+	case outdated || p.Containers.Any((*podview.Container).MayRun):
+		err := c.askAgent(ctx, uid, p.AgentPod(), grace)
 		left, limited := c.timeForAgent(p)
-		if !limited && p.pod.DeletionTimestamp != nil {
-			c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonAwaitsAgent,
-				"The pod waits for the agent on Nomad client "+p.alloc.NodeName+
+		if !limited && p.Pod.DeletionTimestamp != nil {
+			c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonAwaitsAgent,
+				"The pod waits for the agent on Nomad client "+p.Alloc.NodeName+
 					" to stop it. Check the agent with: nomad-kubelet doctor")
 		}
 		if !limited || left > 0 {
 			return left, err
 		}
-	case c.claims.Mounts.UnmountsFirst(p.forClaims()):
-		if left := c.endBy(uid, grace).at.Sub(c.Clock.Now()) + c.claims.TimeToRelease(p.pod.UID); left > 0 {
+	case c.claims.Mounts.UnmountsFirst(forClaims(p)):
+		if left := c.endBy(uid, grace).at.Sub(c.Clock.Now()) + c.claims.TimeToRelease(p.Pod.UID); left > 0 {
 			return left, nil
 		}
 	}
-	if (sharing{c}).keepsRoom(p.pod, p.entry, true) {
+	if (sharing{c}).keepsRoom(p.Pod, p.Entry, true) {
 		return holdPoll, nil
 	}
-	if err := c.stopJob(ctx, p.entry.Job); err != nil {
+	if err := c.stopJob(ctx, p.Entry.Job); err != nil {
 		return 0, err
 	}
-	return c.killAt(ctx, p.driver, p.alloc, c.endBy(uid, max(grace, podtime.MinimumGrace)).killAt())
+	return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(uid, max(grace, podtime.MinimumGrace)).killAt())
 }
 
 // reportsOutdated reports whether a container may have started since the agent's last report.
-func (c *Controller) reportsOutdated(p *pass) bool {
-	return p.driver != translate.DriverMock && !p.alloc.ClientTerminalStatus() && c.expectsAgent(p.alloc.NodeID) &&
-		!c.Fleet.AgentConnected(p.alloc.NodeID)
+func (c *Controller) reportsOutdated(p *pass.Pass) bool {
+	return p.Driver != translate.DriverMock && !p.Alloc.ClientTerminalStatus() && c.expectsAgent(p.Alloc.NodeID) &&
+		!c.Fleet.AgentConnected(p.Alloc.NodeID)
 }
 
 // timeForAgent returns how long the controller leaves a pod's containers to the agent, if there is a limit.
-func (c *Controller) timeForAgent(p *pass) (left time.Duration, limited bool) {
-	if e := c.endings.get(p.pod.UID); e.byAgent {
-		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.claims.TimeToRelease(p.pod.UID), true
+func (c *Controller) timeForAgent(p *pass.Pass) (left time.Duration, limited bool) {
+	if e := c.endings.get(p.Pod.UID); e.byAgent {
+		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.claims.TimeToRelease(p.Pod.UID), true
 	}
-	if deletedByForce(p.pod) { // as in [Controller.endForced], although a finalizer keeps the pod
+	if pass.DeletedByForce(p.Pod) { // as in [Controller.endForced], although a finalizer keeps the pod
 		return 0, true
 	}
 	if failed := c.sentTo(p).Stop.Failed; !failed.IsZero() {

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // link gives the fixture a client with an agent. The returned function connects or disconnects that agent.
@@ -32,9 +33,9 @@ func (r *fixture) endPass(pod *corev1.Pod, e allocs.Entry) (requeueAfter time.Du
 	r.t.Helper()
 	var err error
 	p := r.newPass(r.read(pod), e, true)
-	if d := r.disruptionOf(p); d.reason != "" {
+	if d := r.disruptionOf(p); d.Reason != "" {
 		requeueAfter, err = r.disrupt(ctx, p, d)
-	} else if p.unconfirmed() {
+	} else if p.Unconfirmed() {
 		requeueAfter, err = r.awaitClient(ctx, p)
 	} else {
 		requeueAfter, err = r.terminate(ctx, p)
@@ -46,7 +47,7 @@ func (r *fixture) endPass(pod *corev1.Pod, e allocs.Entry) (requeueAfter time.Du
 }
 
 func evictedFromLostClient(p *corev1.Pod) {
-	p.Status.Phase, p.Status.Reason = corev1.PodRunning, reasonClientLost
+	p.Status.Phase, p.Status.Reason = corev1.PodRunning, pass.ReasonClientLost
 }
 
 // Whatever was unreachable, Nomad must not stop the containers before the agent has had the whole period.

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -29,15 +30,15 @@ type growthJob struct {
 
 // reserveGrowth asks Nomad for an amount, and returns how much of it is reserved now.
 func (c *Controller) reserveGrowth(
-	ctx context.Context, p *pass, amount podsize.Reservation,
+	ctx context.Context, p *pass.Pass, amount podsize.Reservation,
 ) (held podsize.Reservation, requeueAfter time.Duration, err error) {
 	if amount == held {
 		return held, 0, c.releaseGrowth(ctx, p)
 	}
-	g, entry := c.growths.get(p.pod.UID), p.entry.Ephemeral[podsize.GrowthName]
-	defer func() { c.growths.swap(p.pod.UID, g) }()
+	g, entry := c.growths.get(p.Pod.UID), p.Entry.Ephemeral[podsize.GrowthName]
+	defer func() { c.growths.swap(p.Pod.UID, g) }()
 	for _, a := range live(entry) {
-		if a.DesiredStatus != api.AllocDesiredStatusRun || a.NodeID != p.alloc.NodeID || entry.Job.Stopped {
+		if a.DesiredStatus != api.AllocDesiredStatusRun || a.NodeID != p.Alloc.NodeID || entry.Job.Stopped {
 			continue
 		}
 		if g.alloc != a.ID {
@@ -53,17 +54,17 @@ func (c *Controller) reserveGrowth(
 	if entry.Job.ID == "" || entry.Job.Stopped {
 		pause = evaluationPause
 	}
-	if g.asked != amount || !held.Covers(amount) && p.now.Sub(g.at) >= pause {
-		job := translate.GrowthJob(p.pod, p.alloc.NodeID, amount, translate.Inputs{Cluster: c.Cluster, Node: p.profile})
-		w := (&api.WriteOptions{Namespace: p.entry.Job.Namespace}).WithContext(ctx)
+	if g.asked != amount || !held.Covers(amount) && p.Now.Sub(g.at) >= pause {
+		job := translate.GrowthJob(p.Pod, p.Alloc.NodeID, amount, translate.Inputs{Cluster: c.Cluster, Node: p.Profile})
+		w := (&api.WriteOptions{Namespace: p.Entry.Job.Namespace}).WithContext(ctx)
 		if _, _, err := c.Nomad.Jobs().Register(job, w); err != nil {
 			g.asked = podsize.Reservation{} // Nomad may have taken it
 			return held, 0, fmt.Errorf("register job %s: %w", *job.ID, err)
 		}
-		g.asked, g.at = amount, p.now
+		g.asked, g.at = amount, p.Now
 	}
 	if !held.Covers(amount) {
-		requeueAfter = g.at.Add(pause).Sub(p.now)
+		requeueAfter = g.at.Add(pause).Sub(p.Now)
 	}
 	return held, requeueAfter, nil
 }
@@ -83,18 +84,18 @@ func (c *Controller) reservedBy(ctx context.Context, a *api.Allocation) (r podsi
 }
 
 // releaseGrowth stops the job. It is purged with the pod's.
-func (c *Controller) releaseGrowth(ctx context.Context, p *pass) error {
-	c.growths.forget(p.pod.UID)
-	if entry := p.entry.Ephemeral[podsize.GrowthName]; entry.Job.ID != "" {
+func (c *Controller) releaseGrowth(ctx context.Context, p *pass.Pass) error {
+	c.growths.forget(p.Pod.UID)
+	if entry := p.Entry.Ephemeral[podsize.GrowthName]; entry.Job.ID != "" {
 		return c.stopJob(ctx, entry.Job)
 	}
 	return nil
 }
 
 // growthDelay returns how long the status should still wait for Nomad.
-func (c *Controller) growthDelay(p *pass) time.Duration {
-	if p.resize.Pending == "" {
+func (c *Controller) growthDelay(p *pass.Pass) time.Duration {
+	if p.Resize.Pending == "" {
 		return 0
 	}
-	return max(0, c.growths.get(p.pod.UID).at.Add(growthPatience).Sub(p.now))
+	return max(0, c.growths.get(p.Pod.UID).at.Add(growthPatience).Sub(p.Now))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -40,20 +41,11 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 	uid, _, _ := translate.Owner(c.Cluster, job.ID)
 	pod := c.pod(uid)
-	return pod != nil && slices.ContainsFunc(containersOf(pod), func(ct *corev1.Container) bool {
+	return pod != nil && slices.ContainsFunc(pass.ContainersOf(pod), func(ct *corev1.Container) bool {
 		name := agentapi.ContainerName(a.ID, translate.TaskName(ct.Name))
 		runs, _ := c.agents.Runs(a.NodeID, []string{name})
 		return !runs[name].Started.IsZero()
 	})
-}
-
-// vmWaits reports whether the pod's qemu is waiting for the agent to start the VM, for example because the disk image
-// is still being downloaded. A waiting qemu ignores a graceful shutdown, so the caller must kill it.
-func (p *pass) vmWaits() bool {
-	waits := func(k *podview.Container) bool {
-		return k.Run.Started.IsZero() || k.Run.Sleeper != "" || k.Run.Rebooted
-	}
-	return p.driver == translate.DriverQemu && p.seen.Reported && p.containers.Any(waits)
 }
 
 // killRetry is the delay between two attempts to kill a container.

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // The cleanup of a deleted pod follows Nomad's events. But Nomad can skip events, and it can commit a registration
@@ -124,9 +125,9 @@ func (c *Controller) endMissed(left []*api.Allocation) bool {
 //
 // A client that learns late of the job's stop restarts a container. So the agent must first prevent that, and only
 // its records in a later pass count.
-func (c *Controller) endOverdue(ctx context.Context, p *pass) bool {
-	e, left := c.endings.get(p.pod.UID), liveAll(p.entry)
-	if p.pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.endMissed(left) {
+func (c *Controller) endOverdue(ctx context.Context, p *pass.Pass) bool {
+	e, left := c.endings.get(p.Pod.UID), liveAll(p.Entry)
+	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.endMissed(left) {
 		return false
 	}
 	if e.byAgent || e.blocked {
@@ -138,7 +139,7 @@ func (c *Controller) endOverdue(ctx context.Context, p *pass) bool {
 			return false
 		}
 	}
-	c.endings.update(p.pod.UID, func(e *ending) { e.blocked = true })
+	c.endings.update(p.Pod.UID, func(e *ending) { e.blocked = true })
 	return false
 }
 

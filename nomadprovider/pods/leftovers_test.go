@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // After a frozen server, an allocation that has ended can be "pending" again. A test cannot time that.
@@ -66,7 +67,7 @@ func TestEvictedPodWithoutLastReport(t *testing.T) {
 		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 		r.runs["web-a1"] = history(code)
 		for _, want := range []bool{false, false, code == 0} {
-			r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), because(reasonClientLost, "lost")))
+			r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(pass.ReasonClientLost, "lost")))
 			if r.removed() != want {
 				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -39,29 +39,21 @@ type lostJob struct {
 	blocked time.Time
 }
 
-// lostAllocation reports whether Nomad lacks the allocation of an unfinished pod. It can still have the job: garbage
-// collection takes the allocation of a lost client first, and a snapshot can be from before the placement.
-func lostAllocation(pod *corev1.Pod, entry allocs.Entry) bool {
-	id := translate.AllocID(&pod.Status)
-	own := func(a *api.Allocation) bool { return a.ID == id }
-	return id != "" && !finished(pod) && !slices.ContainsFunc(entry.Allocs, own)
-}
-
-// endLost takes the next step to end a pod with a [lostAllocation]. p has no allocation.
-func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error) {
+// endLost takes the next step to end a pod with a [pass.LostAllocation]. p has no allocation.
+func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	message := fmt.Sprintf("Nomad no longer has allocation %s of job %s: it was purged, or Nomad lost its state",
-		translate.AllocID(&p.pod.Status), translate.JobID(c.Cluster, p.pod.UID))
-	if p.registered && !p.entry.Job.Stopped { // Nomad would place a second copy
+		translate.AllocID(&p.Pod.Status), translate.JobID(c.Cluster, p.Pod.UID))
+	if p.Registered && !p.Entry.Job.Stopped { // Nomad would place a second copy
 		if err := c.confirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
-		if err := c.stopJob(ctx, p.entry.Job); err != nil {
+		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 	}
 	var clients []string
-	if _, knowsClients := c.Fleet.Client(""); knowsClients && p.driver != translate.DriverMock {
-		if clients = c.clientsOfLost(p.pod); len(clients) == 0 {
+	if _, knowsClients := c.Fleet.Client(""); knowsClients && p.Driver != translate.DriverMock {
+		if clients = c.clientsOfLost(p.Pod); len(clients) == 0 {
 			return c.awaitLost(ctx, p, "", message)
 		}
 	}
@@ -71,13 +63,13 @@ func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error
 			return c.awaitLost(ctx, p, client, message)
 		}
 	}
-	if p.pod.Status.Reason != reasonLost {
+	if p.Pod.Status.Reason != pass.ReasonLost {
 		if err := c.confirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
 	}
-	c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonLost, message)
-	if err := c.stopEphemeral(ctx, p.entry); err != nil { // their jobs are left, and only Nomad stops those
+	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
+	if err := c.stopEphemeral(ctx, p.Entry); err != nil { // their jobs are left, and only Nomad stops those
 		return 0, err
 	}
 	for _, client := range clients {
@@ -85,44 +77,44 @@ func (c *Controller) endLost(ctx context.Context, p *pass) (time.Duration, error
 			return lostRetry, err
 		}
 	}
-	if p.pod.DeletionTimestamp != nil {
-		return 0, c.removePod(ctx, p, translate.FailedStatus(p.pod, nil, reasonLost, message, c.facts(p)))
+	if p.Pod.DeletionTimestamp != nil {
+		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, c.facts(p)))
 	}
-	return 0, c.fail(ctx, p, reasonLost, message)
+	return 0, c.fail(ctx, p, pass.ReasonLost, message)
 }
 
 // stopLost makes the agent of a client stop the containers of a pod, and reports whether they have ended.
-func (c *Controller) stopLost(ctx context.Context, p *pass, client, message string) (ended bool, err error) {
-	runs := c.runsOfLost(p.pod, client)
+func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message string) (ended bool, err error) {
+	runs := c.runsOfLost(p.Pod, client)
 	if len(runs) == 0 {
 		return true, nil
 	}
-	if err := c.patchStatus(ctx, p, translate.DisruptedStatus(p.pod, reasonLost, message, p.now)); err != nil {
+	if err := c.patchStatus(ctx, p, translate.DisruptedStatus(p.Pod, pass.ReasonLost, message, p.Now)); err != nil {
 		return false, err
 	}
-	for name, allocation := range allocationsOf(p.pod) {
+	for name, allocation := range allocationsOf(p.Pod) {
 		if _, has := runs[name]; !has {
 			continue
 		}
 		to := agents.Pod{Client: client, Allocation: allocation}
-		if err := c.askAgent(ctx, p.pod.UID, to, podview.GracePeriod(p.pod)); err != nil {
+		if err := c.askAgent(ctx, p.Pod.UID, to, podview.GracePeriod(p.Pod)); err != nil {
 			return false, fmt.Errorf("stop allocation %s: %w", to.Allocation, err)
 		}
 	}
-	l := c.lostJobs.update(p.pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.now) })
+	l := c.lostJobs.update(p.Pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.Now) })
 	// The report of a start may be on its way.
-	return p.now.Sub(l.blocked) >= lostRetry && !(podview.Activity{Runs: runs, Current: true}).MayRun(), nil
+	return p.Now.Sub(l.blocked) >= lostRetry && !(podview.Activity{Runs: runs, Current: true}).MayRun(), nil
 }
 
 // awaitLost reports that nobody can confirm the end of a pod's containers. id is empty if their client is unknown.
-func (c *Controller) awaitLost(ctx context.Context, p *pass, id, message string) (time.Duration, error) {
+func (c *Controller) awaitLost(ctx context.Context, p *pass.Pass, id, message string) (time.Duration, error) {
 	client, _ := c.Fleet.Client(id)
 	switch {
-	case client.ID == "" && deletedByForce(p.pod): // the operator has followed the next message
-		return 0, c.removePod(ctx, p, translate.FailedStatus(p.pod, nil, reasonLost, message, c.facts(p)))
+	case client.ID == "" && pass.DeletedByForce(p.Pod): // the operator has followed the next message
+		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, c.facts(p)))
 	case client.ID == "":
 		message += fmt.Sprintf(". Nomad does not have its client either, where it may still run. If that machine is off "+
-			"for good, run: kubectl delete pod --force -n %s %s", p.pod.Namespace, p.pod.Name)
+			"for good, run: kubectl delete pod --force -n %s %s", p.Pod.Namespace, p.Pod.Name)
 	case !client.Eligible && c.Fleet.LacksAgent(id):
 		message += fmt.Sprintf(". Client %s has no agent that could confirm its end. To start the agent, run: "+
 			"nomad node eligibility -enable %s", client.Name, id)
@@ -130,16 +122,16 @@ func (c *Controller) awaitLost(ctx context.Context, p *pass, id, message string)
 		message += fmt.Sprintf(". It may still run until the agent on client %s answers. If that machine is off for "+
 			"good, run: %s", client.Name, fleet.DeclareGone(client.ID))
 	}
-	c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonLost, message)
-	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(p.pod, p.now)); err != nil {
+	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
+	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(p.Pod, p.Now)); err != nil {
 		return 0, err
 	}
 	if !fleet.Unreachable(client) { // for the pod, it is the same
-		l := c.lostJobs.update(p.pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.now) })
+		l := c.lostJobs.update(p.Pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.Now) })
 		client.Status, client.StatusSince = api.NodeStatusDown, l.silent
 	}
 	if _, due := c.evictionDue(p, client); due {
-		return lostRetry, c.deletePod(ctx, p.pod, nil)
+		return lostRetry, c.deletePod(ctx, p.Pod, nil)
 	}
 	return lostRetry, nil
 }
@@ -150,7 +142,7 @@ func allocationsOf(pod *corev1.Pod) map[string]string {
 	add := func(allocation, container string) {
 		all[agentapi.ContainerName(allocation, translate.TaskName(container))] = allocation
 	}
-	for _, ct := range containersOf(pod) {
+	for _, ct := range pass.ContainersOf(pod) {
 		add(translate.AllocID(&pod.Status), ct.Name)
 	}
 	for _, s := range pod.Status.EphemeralContainerStatuses {
@@ -196,7 +188,7 @@ func (c *Controller) lostPods() map[*corev1.Pod]string {
 	lost := map[*corev1.Pod]string{}
 	for node := range c.nodes {
 		for _, pod := range c.Pods(node) {
-			if entry, _ := c.jobs.Get(pod.UID); !lostAllocation(pod, entry) {
+			if entry, _ := c.jobs.Get(pod.UID); !pass.LostAllocation(pod, entry) {
 				continue
 			}
 			lost[pod] = ""
@@ -211,12 +203,12 @@ func (c *Controller) lostPods() map[*corev1.Pod]string {
 }
 
 // confirmLostAllocation is [Controller.confirmLost] for a pod's allocation.
-func (c *Controller) confirmLostAllocation(ctx context.Context, p *pass) error {
-	if !p.registered {
-		return c.confirmLost(ctx, p.profile.Namespace, translate.JobID(c.Cluster, p.pod.UID))
+func (c *Controller) confirmLostAllocation(ctx context.Context, p *pass.Pass) error {
+	if !p.Registered {
+		return c.confirmLost(ctx, p.Profile.Namespace, translate.JobID(c.Cluster, p.Pod.UID))
 	}
-	id := translate.AllocID(&p.pod.Status)
-	_, _, err := c.Nomad.Allocations().Info(id, (&api.QueryOptions{Namespace: p.entry.Job.Namespace}).WithContext(ctx))
+	id := translate.AllocID(&p.Pod.Status)
+	_, _, err := c.Nomad.Allocations().Info(id, (&api.QueryOptions{Namespace: p.Entry.Job.Namespace}).WithContext(ctx))
 	return confirmed("allocation "+id, err)
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -76,19 +77,19 @@ func TestOnlyTheAgentEndsALostPod(t *testing.T) {
 	x, pod, name := r.withClientX(), r.pod(ranOnX), agentapi.ContainerName("a1", "web")
 	x.forgotten = true
 	r.wantLost(pod, "without a client", corev1.PodRunning, "")
-	r.wantEvent("Warning " + reasonLost)
+	r.wantEvent("Warning " + pass.ReasonLost)
 	x.forgotten = false
 	r.wantLost(pod, "without an agent", corev1.PodRunning, "")
 	r.wantAgentCalls()
 	x.connected, r.runs[name] = true, agentapi.Run{Run: podruns.Run{ID: "id", Started: epoch}}
 	for range 2 {
-		r.wantLost(pod, "while it runs", corev1.PodRunning, reasonLost)
+		r.wantLost(pod, "while it runs", corev1.PodRunning, pass.ReasonLost)
 	}
 	if len(r.sent) != 1 || !strings.HasPrefix(r.sent[0], "stop a1") {
 		t.Errorf("the agent got %q, want one stop", r.sent)
 	}
 	r.runs[name] = agentapi.Run{Run: podruns.Run{ID: "id", Started: epoch, Ended: epoch}}
-	r.wantLost(pod, "after its end", corev1.PodFailed, reasonLost)
+	r.wantLost(pod, "after its end", corev1.PodFailed, pass.ReasonLost)
 }
 
 func TestOperatorEndsALostPod(t *testing.T) {
@@ -98,7 +99,7 @@ func TestOperatorEndsALostPod(t *testing.T) {
 	x.forgotten = true
 	r.wantLost(pod, "after Nomad's garbage collection", corev1.PodRunning, "")
 	x.purged = true
-	r.wantLost(pod, "after the purge", corev1.PodFailed, reasonLost)
+	r.wantLost(pod, "after the purge", corev1.PodFailed, pass.ReasonLost)
 }
 
 func TestDeletedLostPodStays(t *testing.T) {
@@ -194,7 +195,7 @@ func TestSilentAgentHoldsOnlyItsVolumes(t *testing.T) {
 		r.claims.Ledger = r.Ledger
 		r.loadLedger(t.Context())
 		r.clock.Step(time.Minute)
-		p := r.unregistered(second).forClaims()
+		p := forClaims(r.unregistered(second))
 		p.VM = true
 		if _, v := r.claims.Check(p); v.Wait != (source != "nothing") {
 			t.Errorf("%s knows the reservation: got %+v", source, v)

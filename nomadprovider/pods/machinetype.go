@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -42,21 +43,21 @@ func offerNewJob(vm *translate.VM) {
 }
 
 // lacksMachineType reports whether the pod's job must be replaced. That still holds after the agent's record is gone.
-func (c *Controller) lacksMachineType(p *pass) bool {
-	asked := c.machineTypes.get(p.pod.UID)
-	if asked != (machineType{}) && asked.job == p.entry.Job.CreateIndex {
+func (c *Controller) lacksMachineType(p *pass.Pass) bool {
+	asked := c.machineTypes.get(p.Pod.UID)
+	if asked != (machineType{}) && asked.job == p.Entry.Job.CreateIndex {
 		return true
 	}
-	for _, k := range p.containers {
+	for _, k := range p.Containers {
 		if k.Run.UserNetwork && !k.HasStarted() {
-			c.machineTypes.swap(p.pod.UID, machineType{asked.name, true, p.entry.Job.CreateIndex})
-			c.Recorder.Event(p.pod, corev1.EventTypeNormal, reasonNetwork,
+			c.machineTypes.swap(p.Pod.UID, machineType{asked.name, true, p.Entry.Job.CreateIndex})
+			c.Recorder.Event(p.Pod, corev1.EventTypeNormal, reasonNetwork,
 				"The VM was suspended with the network user, so the pod gets a job with that network instead of tap")
 			return true
 		}
 		if name := k.Run.MachineType; name != "" && !k.HasStarted() {
-			c.machineTypes.swap(p.pod.UID, machineType{name, asked.userNetwork, p.entry.Job.CreateIndex})
-			c.Recorder.Eventf(p.pod, corev1.EventTypeNormal, reasonMachineType,
+			c.machineTypes.swap(p.Pod.UID, machineType{name, asked.userNetwork, p.Entry.Job.CreateIndex})
+			c.Recorder.Eventf(p.Pod, corev1.EventTypeNormal, reasonMachineType,
 				"The VM's saved memory is from another version of qemu, so the pod gets a job with machine type %s", name)
 			return true
 		}

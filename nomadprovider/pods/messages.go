@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -23,9 +24,9 @@ const (
 )
 
 // readOutputs reads the termination messages that come from the output of containers.
-func (c *Controller) readOutputs(ctx context.Context, p *pass) (time.Duration, error) {
+func (c *Controller) readOutputs(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	var errs []error
-	for _, k := range p.containers {
+	for _, k := range p.Containers {
 		if err := c.readOutput(ctx, p, k); err != nil {
 			errs = append(errs, fmt.Errorf("read the termination message of container %q: %w", k.Spec.Name, err))
 		}
@@ -33,7 +34,7 @@ func (c *Controller) readOutputs(ctx context.Context, p *pass) (time.Duration, e
 	return 0, errors.Join(errs...)
 }
 
-func (c *Controller) readOutput(ctx context.Context, p *pass, k *podview.Container) (err error) {
+func (c *Controller) readOutput(ctx context.Context, p *pass.Pass, k *podview.Container) (err error) {
 	exit, known := k.LastExit()
 	log, stderr := k.Outputs(exit)
 	if !known || !log && !stderr {
@@ -44,12 +45,12 @@ func (c *Controller) readOutput(ctx context.Context, p *pass, k *podview.Contain
 		fromQemu, err = c.agents.Errors(ctx, k.Alloc.NodeID, k.Name())
 	}
 	if log && err == nil {
-		fromLog, err = c.logTail(ctx, p.pod, k.Spec.Name, k.Alloc.NodeID, k.Run.Running())
+		fromLog, err = c.logTail(ctx, p.Pod, k.Spec.Name, k.Alloc.NodeID, k.Run.Running())
 	}
 	if err == nil {
 		output := podview.Output{Started: exit.Started, Text: lastLines([]byte(fromLog + fromQemu))}
-		p.seen.Outputs = with(p.seen.Outputs, k.Task, output)
-		c.outputs.swap(p.pod.UID, p.seen.Outputs)
+		p.Seen.Outputs = with(p.Seen.Outputs, k.Task, output)
+		c.outputs.swap(p.Pod.UID, p.Seen.Outputs)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -86,7 +87,7 @@ func TestTerminationMessageFromLogs(t *testing.T) {
 			r.logs[runtimespec.LogName(pod.Namespace, pod.Name, string(pod.UID), "web")] = tc.log
 			r.mustSync(pod, entry("complete", tasks{"web": ended(tc.code, epoch, epoch.Add(time.Minute))}))
 			if got := r.read(pod).Status.ContainerStatuses[0].State.Terminated.Message; got != tc.want {
-				t.Errorf("message of %d bytes %q, want %d", len(got), truncate(got, 30), len(tc.want))
+				t.Errorf("message of %d bytes %q, want %d", len(got), pass.Truncate(got, 30), len(tc.want))
 			}
 		})
 	}

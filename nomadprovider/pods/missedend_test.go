@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // newMissedEnd has a stopped job with a reservation. The agent has seen its container end, and Nomad has not.
@@ -56,13 +57,13 @@ func (r *fixture) wantCleanUp() {
 
 // Only the agent's records show that the pod has ended, so they must outlast the pod.
 func TestMissedEndOfPodEvictedForDisk(t *testing.T) {
-	for _, reason := range []string{reasonClientLost, reasonEvicted} {
+	for _, reason := range []string{pass.ReasonClientLost, pass.ReasonEvicted} {
 		t.Run(reason, func(t *testing.T) {
 			r := newMissedEnd(t)
 			pod, e := r.pod(deleting(30)), entry("pending", tasks{"web": crashed(255, 1, epoch, epoch)})
 			e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 			for range 3 {
-				r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), because(reason, "why")))
+				r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(reason, "why")))
 				r.clock.Step(time.Minute)
 			}
 			if !r.removed() {
@@ -96,7 +97,7 @@ func TestDisruptedPodStaysBetweenTwoRuns(t *testing.T) {
 	e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 	for _, codes := range [][]int32{{stillRuns}, {stillRuns}, {137}} {
 		r.runs["web-a1"] = history(codes...)
-		r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), because(reasonDrained, "drained")))
+		r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(pass.ReasonDrained, "drained")))
 		r.clock.Step(time.Minute)
 	}
 	blocked := slices.ContainsFunc(r.sent, func(s string) bool {

@@ -9,14 +9,12 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // This file connects the controller to package diskwatch. A pod that it chooses ends like one that exceeds a limit; see
 // disruption.go.
-
-// messagePressure is the kubelet's message for a new pod on a node with disk pressure.
-const messagePressure = "Pod was rejected: The node had condition: [DiskPressure]."
 
 func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 	return &diskwatch.Watch{
@@ -29,8 +27,8 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 			c.enqueue(uid)
 		},
 		Evicted: func(pod *corev1.Pod) bool {
-			return pod.Status.Reason == reasonEvicted || c.shortages.get(pod.UID) != "" ||
-				c.disruptions.get(pod.UID).reason == reasonEvicted
+			return pod.Status.Reason == pass.ReasonEvicted || c.shortages.get(pod.UID) != "" ||
+				c.disruptions.get(pod.UID).Reason == pass.ReasonEvicted
 		},
 	}
 }
@@ -59,10 +57,10 @@ func (c *Controller) podsOn(client string) (all []diskwatch.Pod) {
 		if pod == nil {
 			continue
 		}
-		if a := podAlloc(pod, entry); a != nil && a.NodeID == client {
+		if a := pass.PodAlloc(pod, entry); a != nil && a.NodeID == client {
 			p := c.newPass(pod, entry, registered)
 			all = append(all, diskwatch.Pod{
-				Pod: p.pod, Alloc: a, VM: p.driver == translate.DriverQemu, Claims: c.objects.Claims(p.pod),
+				Pod: p.Pod, Alloc: a, VM: p.Driver == translate.DriverQemu, Claims: c.objects.Claims(p.Pod),
 				// The agent forgets a container when its allocation's directory is gone.
 				HasFiles: len(c.runsOf(a)) > 0,
 				Dirs:     func(v *corev1.PersistentVolumeSpec) []string { return c.claimDirs(pod, v) },

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // fullDisk gives the client of the fixture disk pressure.
@@ -27,11 +28,11 @@ func TestShortageIsADisruption(t *testing.T) {
 		r := newFixture(t)
 		p := r.newPass(r.pod(change), entry(api.AllocClientStatusRunning, tasks{"web": running(0, epoch)}), true)
 		w := r.newDiskWatch("client")
-		if w.Evicted(p.pod) {
+		if w.Evicted(p.Pod) {
 			t.Errorf("%s: evicted at the start", name)
 		}
-		w.Evict(p.pod.UID, "any words")
-		if d := r.disruptionOf(p); !w.Evicted(p.pod) || d != because(reasonEvicted, "any words") {
+		w.Evict(p.Pod.UID, "any words")
+		if d := r.disruptionOf(p); !w.Evicted(p.Pod) || d != pass.Because(pass.ReasonEvicted, "any words") {
 			t.Errorf("%s: got %+v", name, d)
 		}
 	}
@@ -41,15 +42,15 @@ func TestShortageIsADisruption(t *testing.T) {
 func TestPlacedDespiteDiskPressure(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*corev1.Pod)
-		want   disruption
+		want   pass.Disruption
 	}{
-		"new":      {nil, because(reasonEvicted, messagePressure)},
-		"running":  {withStatus, disruption{}},
-		"critical": {func(p *corev1.Pod) { p.Spec.Priority = new(int32(fleet.CriticalPriority)) }, disruption{}},
+		"new":      {nil, pass.Because(pass.ReasonEvicted, pass.MessagePressure)},
+		"running":  {withStatus, pass.Disruption{}},
+		"critical": {func(p *corev1.Pod) { p.Spec.Priority = new(int32(fleet.CriticalPriority)) }, pass.Disruption{}},
 	} {
 		r := newFixture(t)
 		p := r.newPass(r.pod(c.change), entry(api.AllocClientStatusPending, nil), true)
-		r.registrations.swap(p.pod.UID, epoch)
+		r.registrations.swap(p.Pod.UID, epoch)
 		r.fullDisk()
 		r.updateSeat(p)
 		if got := r.disruptionOf(p); got != c.want {

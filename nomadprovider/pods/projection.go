@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -29,20 +30,20 @@ func (c *Controller) markDirty(uid types.UID) {
 //   - nomad-kubelet has just started.
 //   - The agent needs the files, for example because it has just connected.
 //   - A container waits for a start, and so for the current Services and image.
-func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration, error) {
+func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	p = c.withAddresses(p)
 	target := filesTarget(p)
 	var was projected
-	c.projections.update(p.pod.UID, func(s *projected) { was = *s; s.dirty = false })
+	c.projections.update(p.Pod.UID, func(s *projected) { was = *s; s.dirty = false })
 	items, left := was.items, max(0, was.refreshAt.Sub(c.Clock.Now()))
 	due := was.dirty || !was.once || !was.refreshAt.IsZero() && left == 0 ||
-		target != "" && (!c.sentTo(p).Files || p.awaitsInputs()) ||
-		c.needsMounts(p) && c.claims.Mounts.Due(p.forClaims())
+		target != "" && (!c.sentTo(p).Files || p.AwaitsInputs()) ||
+		c.needsMounts(p) && c.claims.Mounts.Due(forClaims(p))
 	if !due {
 		return left, nil
 	}
 	retry := func(err error) (time.Duration, error) {
-		c.markDirty(p.pod.UID)
+		c.markDirty(p.Pod.UID)
 		return 0, err
 	}
 	c.recordIgnored(p)
@@ -51,15 +52,15 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		return retry(err)
 	}
 	if !ready {
-		c.backlog.keep(p.pod.UID)
+		c.backlog.keep(p.Pod.UID)
 		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
 	}
 	if err := c.sendMounts(ctx, p, in); err != nil { // before the files, some of which a VM has in its volumes
-		c.once.FailedMount(p.pod, err.Error())
-		c.markDirty(p.pod.UID)
+		c.once.FailedMount(p.Pod, err.Error())
+		c.markDirty(p.Pod.UID)
 		return filesRetry, nil
 	}
-	result, err := p.admitted.Upkeep(p.pod, in)
+	result, err := p.Admitted.Upkeep(p.Pod, in)
 	var missing *translate.MissingError
 	// If a ConfigMap or Secret is missing, the running pod keeps its old values, as on a kubelet. Still update
 	// everything else. Otherwise the service account token, which is also in a volume, would expire.
@@ -69,18 +70,18 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 	case err == nil:
 		items, volumes, mode = result.Items, result.Files, projection.Complete
 	case errors.As(err, &missing):
-		if p.anyStarted() {
+		if p.AnyStarted() {
 			volumes = missing.Files
 		}
-		c.once.FailedMount(p.pod, missing.Error())
+		c.once.FailedMount(p.Pod, missing.Error())
 		if volumes == nil {
-			c.markDirty(p.pod.UID) // a start or another image can end the wait
+			c.markDirty(p.Pod.UID) // a start or another image can end the wait
 		}
 	default:
 		return retry(err)
 	}
-	job := p.entry.Job
-	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, job.Namespace, job.ID, p.pod, items, mode)
+	job := p.Entry.Job
+	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, job.Namespace, job.ID, p.Pod, items, mode)
 	if errors.As(err, &missing) {
 		return 0, nil
 	}
@@ -92,22 +93,22 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass) (time.Duration
 		return retry(err)
 	}
 	refreshAfter = sooner(refreshAfter, next)
-	c.markProjected(p.pod.UID, items, refreshAfter)
+	c.markProjected(p.Pod.UID, items, refreshAfter)
 	return refreshAfter, nil
 }
 
 // withAddresses returns a copy of p for the downward API. Its pod has the current annotations, and the IP addresses of
 // the current allocation. The status in p may still have the addresses of an earlier allocation.
-func (c *Controller) withAddresses(p *pass) *pass {
-	out, pod := *p, *p.current
-	out.pod = &pod
+func (c *Controller) withAddresses(p *pass.Pass) *pass.Pass {
+	out, pod := *p, *p.Current
+	out.Pod = &pod
 	pod.Status.PodIP, pod.Status.HostIP = "", ""
-	if p.alloc != nil {
+	if p.Alloc != nil {
 		pod.Status.HostIP = c.addresses(p).HostIP
-		if p.alloc.NetworkStatus != nil {
-			pod.Status.PodIP = p.alloc.NetworkStatus.Address
-		} else if p.knowsAddress() && !p.agentPod().HostNetwork {
-			pod.Status.PodIP = p.pod.Status.PodIP
+		if p.Alloc.NetworkStatus != nil {
+			pod.Status.PodIP = p.Alloc.NetworkStatus.Address
+		} else if p.KnowsAddress() && !p.AgentPod().HostNetwork {
+			pod.Status.PodIP = p.Pod.Status.PodIP
 		}
 	}
 	return &out

@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -22,8 +23,6 @@ const (
 	reasonUnsupported = "UnsupportedByNomad"
 	reasonTooLarge    = "ProjectionTooLarge"
 	reasonConfigError = "CreateContainerConfigError"
-	reasonLost        = "NomadJobLost"
-	reasonReplaced    = "NomadAllocationReplaced"
 	reasonUnplaced    = "FailedPlacement"
 	reasonPlaced      = "Placed"
 	reasonApprox      = "Approximated"
@@ -66,9 +65,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		}
 	}
 	p := c.newPass(pod, entry, registered)
-	p.lost = lost
-	if p.lacksNetwork() {
-		failed := c.jobs.ReadNetwork(ctx, podAlloc(pod, entry))
+	p.Lost = lost
+	if p.LacksNetwork() {
+		failed := c.jobs.ReadNetwork(ctx, pass.PodAlloc(pod, entry))
 		if failed == nil {
 			c.backlog.keep(uid)
 			c.enqueue(uid)
@@ -76,22 +75,22 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		}
 		defer func() { err = errors.Join(err, failed) }()
 	}
-	if p.profile.VirtualNode != "" && p.profile.Client == "" && !registered {
+	if p.Profile.VirtualNode != "" && p.Profile.Client == "" && !registered {
 		c.waitForClients(uid) // no client has this Node, and it could even belong to another kubelet
 		return 0, nil
 	}
-	if lostAllocation(pod, entry) {
+	if pass.LostAllocation(pod, entry) {
 		entry.Allocs = nil
 		return c.endLost(ctx, c.newPass(pod, entry, registered))
 	}
 	if entry.Unplaced != "" {
-		p.entry.Unplaced += c.Fleet.Explain(pod, entry.Failure, &p.profile)
+		p.Entry.Unplaced += c.Fleet.Explain(pod, entry.Failure, &p.Profile)
 	}
 	if avoidsClient(entry) {
-		p.entry.Unplaced += "; a client keeps its room for another pod for some seconds"
+		p.Entry.Unplaced += "; a client keeps its room for another pod for some seconds"
 	}
 	c.updateSeat(p)
-	if p.alloc != nil {
+	if p.Alloc != nil {
 		c.reach(uid, podPlaced)
 	}
 	if len(pod.Spec.EphemeralContainers) > 0 {
@@ -100,15 +99,15 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		wait, failed := c.syncEphemeral(ctx, p)
 		defer func() { requeueAfter, err = sooner(requeueAfter, wait), errors.Join(err, failed) }()
 	}
-	if finished(pod) || !registered || p.alloc != nil && p.alloc.ClientTerminalStatus() {
+	if finished(pod) || !registered || p.Alloc != nil && p.Alloc.ClientTerminalStatus() {
 		failed := c.releaseGrowth(ctx, p)
 		defer func() { err = errors.Join(err, failed) }()
 	}
-	if p.alloc != nil && !finished(pod) {
-		if d := c.disruptionOf(p); d.reason != "" {
+	if p.Alloc != nil && !finished(pod) {
+		if d := c.disruptionOf(p); d.Reason != "" {
 			return c.disrupt(ctx, p, d)
 		}
-		if p.unconfirmed() {
+		if p.Unconfirmed() {
 			return c.awaitClient(ctx, p)
 		}
 	}
@@ -122,9 +121,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	case c.lacksMachineType(p) || c.withdrawn(p):
 		return 0, c.withdraw(ctx, p)
 	case entry.Job.Stopped && len(entry.Allocs) == 0:
-		return 0, c.fail(ctx, p, reasonLost, "the pod's Nomad job was stopped before Nomad placed it")
+		return 0, c.fail(ctx, p, pass.ReasonLost, "the pod's Nomad job was stopped before Nomad placed it")
 	}
-	if next, err := c.claims.Sync(ctx, p.forClaims()); next != podclaims.Proceed {
+	if next, err := c.claims.Sync(ctx, forClaims(p)); next != podclaims.Proceed {
 		if next == podclaims.Withdraw {
 			err = c.withdraw(ctx, p)
 		}
@@ -135,7 +134,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, err
 	}
 	retryDrain := c.drain(ctx, p)
-	if !p.seen.Reported && !p.alloc.ClientTerminalStatus() {
+	if !p.Seen.Reported && !p.Alloc.ClientTerminalStatus() {
 		c.backlog.keep(uid)
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
@@ -145,8 +144,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 
 // sync reconciles a pod that has a Nomad job. It runs all steps even if one fails, and writes the status last, so that
 // no error can hide the state of the containers.
-func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
-	if p.failedToStart() {
+func (c *Controller) sync(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+	if p.FailedToStart() {
 		return c.unlessExpired(ctx, p, c.recreateJob)
 	}
 	c.recordPlacement(p)
@@ -166,22 +165,22 @@ func (c *Controller) sync(ctx context.Context, p *pass) (requeueAfter time.Durat
 	_, delay, exitPending := c.statusView(p)
 	step(exitPending, nil)
 	facts := c.facts(p)
-	facts.Unplaced = p.entry.Unplaced
-	status := translate.Status(p.pod, p.alloc, facts)
+	facts.Unplaced = p.Entry.Unplaced
+	status := translate.Status(p.Pod, p.Alloc, facts)
 	left, expired := c.activeDeadline(p, &status)
 	step(left, nil)
 	step(c.sendDeadline(ctx, p, &status), nil)
-	if (expired || translate.Finished(p.pod, &status)) && !p.entry.Job.Stopped && len(live(p.entry)) > 0 {
+	if (expired || translate.Finished(p.Pod, &status)) && !p.Entry.Job.Stopped && len(live(p.Entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.
-		step(c.endContainers(ctx, p, podview.GracePeriod(p.pod)))
+		step(c.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
 	}
-	c.recordSyncError(p.pod, errors.Join(errs...))
+	c.recordSyncError(p.Pod, errors.Join(errs...))
 
 	// Set a final phase only after all allocations have ended, so that no container is still running.
-	over := len(liveAll(p.entry)) == 0 && exitPending == 0
-	if over && p.alloc != nil {
-		status = translate.FinalStatus(p.pod, status, facts)
+	over := len(liveAll(p.Entry)) == 0 && exitPending == 0
+	if over && p.Alloc != nil {
+		status = translate.FinalStatus(p.Pod, status, facts)
 	}
 	switch delay = max(delay, c.reportDelay(p), c.imageDelay(p), c.growthDelay(p)); {
 	case over && expired:
@@ -205,39 +204,39 @@ func (c *Controller) recordSyncError(pod *corev1.Pod, err error) {
 
 // recordPlacement records a warning event if Nomad cannot place the pod, and again whenever the reason changes. If
 // Nomad places the pod later, recordPlacement records a normal event.
-func (c *Controller) recordPlacement(p *pass) {
+func (c *Controller) recordPlacement(p *pass.Pass) {
 	reported := "" // the placement failure that the pod's status already shows
-	for _, cond := range p.pod.Status.Conditions {
+	for _, cond := range p.Pod.Status.Conditions {
 		if cond.Type == translate.ConditionPlaced && cond.Status == corev1.ConditionFalse {
 			reported = cond.Message
-			if p.alloc != nil {
-				c.Recorder.Eventf(p.pod, corev1.EventTypeNormal, reasonPlaced, "Nomad placed the pod on client %s",
-					p.alloc.NodeName)
+			if p.Alloc != nil {
+				c.Recorder.Eventf(p.Pod, corev1.EventTypeNormal, reasonPlaced, "Nomad placed the pod on client %s",
+					p.Alloc.NodeName)
 			}
 		}
 	}
-	if reason := p.entry.Unplaced; p.alloc == nil && reason != "" && reason != reported {
-		c.Recorder.Eventf(p.pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: %s", reason)
+	if reason := p.Entry.Unplaced; p.Alloc == nil && reason != "" && reason != reported {
+		c.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: %s", reason)
 	}
 }
 
 // stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,
 // because a purge deletes the logs.
-func (c *Controller) stopFinished(ctx context.Context, p *pass) error {
-	c.objects.Release(p.pod.UID)
-	if !p.registered {
+func (c *Controller) stopFinished(ctx context.Context, p *pass.Pass) error {
+	c.objects.Release(p.Pod.UID)
+	if !p.Registered {
 		return nil
 	}
-	if len(liveAll(p.entry)) == 0 {
+	if len(liveAll(p.Entry)) == 0 {
 		// An nfs volume in the pod's own spec has no reservation that asks for this.
-		c.claims.Mounts.Unmounted(p.pod.UID, p.entry)
-		if p.containers.HeldAddress() != "" { // the agent cannot see that Nomad has ended the allocation
-			if err := c.agents.BlockStarts(ctx, p.agentPod()); err != nil { // AgentConnected requeues the pod
-				c.Log.Debug("releasing a pod's address failed", "allocation", p.alloc.ID, "error", err)
+		c.claims.Mounts.Unmounted(p.Pod.UID, p.Entry)
+		if p.Containers.HeldAddress() != "" { // the agent cannot see that Nomad has ended the allocation
+			if err := c.agents.BlockStarts(ctx, p.AgentPod()); err != nil { // AgentConnected requeues the pod
+				c.Log.Debug("releasing a pod's address failed", "allocation", p.Alloc.ID, "error", err)
 			}
 		}
 	}
-	return c.stopJob(ctx, p.entry.Job)
+	return c.stopJob(ctx, p.Entry.Job)
 }
 
 // sooner returns the shorter of two requeue delays. It ignores a delay of 0, which means "do not requeue".

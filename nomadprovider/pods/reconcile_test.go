@@ -18,6 +18,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -174,10 +175,10 @@ func TestLost(t *testing.T) {
 	r.nomad.take()
 	r.mustReconcile(pod)
 	s := r.read(pod).Status
-	if s.Phase != corev1.PodFailed || s.Reason != reasonLost || s.ContainerStatuses[0].State.Terminated.ExitCode != 137 {
+	if s.Phase != corev1.PodFailed || s.Reason != pass.ReasonLost || s.ContainerStatuses[0].State.Terminated.ExitCode != 137 {
 		t.Errorf("%+v", s)
 	}
-	r.wantEvent("Warning " + reasonLost)
+	r.wantEvent("Warning " + pass.ReasonLost)
 	r.wantRequests("GET job/" + jobID) // and no new job
 	r.mustReconcile(pod)
 	r.wantRequests()
@@ -201,10 +202,10 @@ func TestReplaced(t *testing.T) {
 	e.Job.Stopped, e.Allocs[1] = true, newAlloc("a2", "complete", nil)
 	step()
 	s := r.read(pod).Status
-	if s.Phase != corev1.PodFailed || s.Reason != reasonReplaced || !strings.Contains(s.Message, "a2") {
+	if s.Phase != corev1.PodFailed || s.Reason != pass.ReasonReplaced || !strings.Contains(s.Message, "a2") {
 		t.Errorf("%+v", s)
 	}
-	r.wantEvent("Warning " + reasonReplaced)
+	r.wantEvent("Warning " + pass.ReasonReplaced)
 }
 
 func TestStoppedBeforeItRan(t *testing.T) {
@@ -214,7 +215,7 @@ func TestStoppedBeforeItRan(t *testing.T) {
 	j.Stopped, j.Admission = true, dockerRecord
 	r.jobs.Registered("u", j)
 	r.mustReconcile(pod)
-	if s := r.read(pod).Status; s.Phase != corev1.PodFailed || s.Reason != reasonLost {
+	if s := r.read(pod).Status; s.Phase != corev1.PodFailed || s.Reason != pass.ReasonLost {
 		t.Errorf("%+v", s)
 	}
 }

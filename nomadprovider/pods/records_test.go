@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -126,7 +127,7 @@ func TestStatusFromRecord(t *testing.T) {
 			}
 			for range 2 {
 				p := r.newPass(r.read(pod), e, true)
-				if d := r.disruptionOf(p); d.reason != "" {
+				if d := r.disruptionOf(p); d.Reason != "" {
 					r.must(r.disrupt(t.Context(), p, d))
 					break
 				}
@@ -205,7 +206,7 @@ func TestShutdownAfterLastReport(t *testing.T) {
 			{Type: api.TaskReceived, Time: after(20).UnixNano()}, terminated(0, after(21)),
 		}}})
 		for range 2 {
-			if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.reason != "" {
+			if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.Reason != "" {
 				t.Fatalf("got disruption %v before the agent could report", d)
 			}
 			r.mustSync(pod, e)
@@ -219,8 +220,8 @@ func TestShutdownAfterLastReport(t *testing.T) {
 		} else {
 			r.clock.Step(agentTimeout)
 		}
-		if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.reason != reasonInterrupted {
-			t.Errorf("the agent returns: %t: got disruption %v, want %s", agentReturns, d, reasonInterrupted)
+		if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.Reason != pass.ReasonInterrupted {
+			t.Errorf("the agent returns: %t: got disruption %v, want %s", agentReturns, d, pass.ReasonInterrupted)
 		}
 	}
 }
@@ -235,7 +236,7 @@ func TestCopyOfFinishedPod(t *testing.T) {
 	e.Allocs[0].DesiredStatus = api.AllocDesiredStatusRun
 	second := &api.Allocation{ID: "a2", DesiredStatus: api.AllocDesiredStatusRun, ClientStatus: "pending"}
 	e.Allocs = append(e.Allocs, second)
-	if d := r.disruptionOf(r.newPass(pod, e, true)); d.reason != "" {
+	if d := r.disruptionOf(r.newPass(pod, e, true)); d.Reason != "" {
 		t.Errorf("got disruption %v", d)
 	}
 	r.cancelStarts(t.Context(), e)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -39,27 +40,21 @@ func (c *Controller) countFailure(uid types.UID, job, alloc string, clientAtFaul
 	return r
 }
 
-// failedToStart reports whether the allocation has ended with a start failure before any container of the pod has run.
-func (p *pass) failedToStart() bool {
-	return p.containers.Any((*podview.Container).StartFailed) && p.alloc.ClientTerminalStatus() &&
-		!p.containers.Any((*podview.Container).MayHaveStarted)
-}
-
 // recreateJob replaces a job that failed to start. It reports the failure in the pod's status, waits for the back-off,
 // and purges the job. Nomad's event for the purge requeues the pod, and the next pass registers a new job.
-func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, error) {
-	c.starting.forget(p.pod.UID)
-	r := c.countFailure(p.pod.UID, p.entry.Job.ID, p.alloc.ID, p.containers.Any((*podview.Container).ClientAtFault))
+func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	c.starting.forget(p.Pod.UID)
+	r := c.countFailure(p.Pod.UID, p.Entry.Job.ID, p.Alloc.ID, p.Containers.Any((*podview.Container).ClientAtFault))
 	left := r.at.Sub(c.Clock.Now())
-	ended := len(live(p.entry)) == 0
+	ended := len(live(p.Entry)) == 0
 	if ended || left <= 0 {
-		if err := c.stopJob(ctx, p.entry.Job); err != nil {
+		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 	}
 	facts := c.facts(p)
 	facts.Retrying, facts.FailedStarts = true, uint64(r.failures)
-	if err := c.patchStatus(ctx, p, translate.Status(p.pod, p.alloc, facts)); err != nil {
+	if err := c.patchStatus(ctx, p, translate.Status(p.Pod, p.Alloc, facts)); err != nil {
 		return 0, err
 	}
 	if left > 0 {
@@ -68,6 +63,6 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass) (time.Duration, e
 	if !ended {
 		return 0, nil // the pod is requeued when the allocation ends
 	}
-	c.projections.forget(p.pod.UID)
-	return 0, c.purge(ctx, p.entry)
+	c.projections.forget(p.Pod.UID)
+	return 0, c.purge(ctx, p.Entry)
 }

@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // portRetry is how often a pod that waits for a host port tries again.
@@ -24,22 +26,22 @@ func controlledBy(pod *corev1.Pod, apiVersion, kind string) bool {
 
 // reject fails a pod that has no job and cannot get one. If its owner would flood the cluster with replacements, the
 // pod stays Pending instead.
-func (c *Controller) reject(ctx context.Context, p *pass, reason, message string) error {
-	if rejection(&p.pod.Status) != reason {
-		c.Recorder.Event(p.pod, corev1.EventTypeWarning, reason, truncate(message, 1000))
+func (c *Controller) reject(ctx context.Context, p *pass.Pass, reason, message string) error {
+	if rejection(&p.Pod.Status) != reason {
+		c.Recorder.Event(p.Pod, corev1.EventTypeWarning, reason, pass.Truncate(message, 1000))
 	}
-	if replacedAtOnce(p.pod) {
-		return c.reportWaiting(ctx, p, reason, truncate(message, 2000))
+	if replacedAtOnce(p.Pod) {
+		return c.reportWaiting(ctx, p, reason, pass.Truncate(message, 2000))
 	}
 	return c.fail(ctx, p, reason, message)
 }
 
 // rejectPorts rejects a pod whose host port is in use. The pod of a StatefulSet fails after a delay, because
 // Kubernetes' conformance suite requires its replacement. A StatefulSet leaves no failed pods behind.
-func (c *Controller) rejectPorts(ctx context.Context, p *pass) (time.Duration, error) {
+func (c *Controller) rejectPorts(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	const message = "Pod was rejected: " + messagePorts
-	if controlledBy(p.pod, "apps/v1", "StatefulSet") && rejection(&p.pod.Status) == reasonNodePorts &&
-		c.Clock.Since(p.pod.CreationTimestamp.Time) >= portRetry {
+	if controlledBy(p.Pod, "apps/v1", "StatefulSet") && rejection(&p.Pod.Status) == reasonNodePorts &&
+		c.Clock.Since(p.Pod.CreationTimestamp.Time) >= portRetry {
 		return 0, c.fail(ctx, p, reasonNodePorts, message)
 	}
 	return portRetry, c.reject(ctx, p, reasonNodePorts, message)
@@ -50,13 +52,13 @@ func (c *Controller) rejectPorts(ctx context.Context, p *pass) (time.Duration, e
 func (c *Controller) jobWasRejected(pod *corev1.Pod) bool { return c.invalidJobs.get(pod.UID) }
 
 // rejectJob rejects a pod whose job Nomad finds invalid. The pod gives up its room and its claims.
-func (c *Controller) rejectJob(ctx context.Context, p *pass, cause error) error {
-	c.starting.forget(p.pod.UID)
+func (c *Controller) rejectJob(ctx context.Context, p *pass.Pass, cause error) error {
+	c.starting.forget(p.Pod.UID)
 	if err := c.reject(ctx, p, reasonJobRejected, "Nomad rejected the pod's job: "+cause.Error()); err != nil {
 		return err
 	}
-	c.invalidJobs.swap(p.pod.UID, true)
-	c.releaseSeat(p.pod.UID)
-	c.Ledger.Cancel(p.pod.UID)
+	c.invalidJobs.swap(p.Pod.UID, true)
+	c.releaseSeat(p.Pod.UID)
+	c.Ledger.Cancel(p.Pod.UID)
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -19,16 +20,16 @@ const (
 
 // reportDelay returns how much longer to delay the first status update of a new pod (see firstReportDelay). It returns
 // 0 if a container has started or failed, or if Nomad cannot place the pod.
-func (c *Controller) reportDelay(p *pass) time.Duration {
-	news := p.entry.Unplaced != "" || p.pod.Status.StartTime != nil || p.containers.Any((*podview.Container).Attempted)
+func (c *Controller) reportDelay(p *pass.Pass) time.Duration {
+	news := p.Entry.Unplaced != "" || p.Pod.Status.StartTime != nil || p.Containers.Any((*podview.Container).Attempted)
 	delay := firstReportDelay
 	if c.starting.len() > manyStarts {
 		delay = firstReportDelayLong
 	}
-	if left := c.registrations.get(p.pod.UID).Add(delay).Sub(c.Clock.Now()); left > 0 && !news {
+	if left := c.registrations.get(p.Pod.UID).Add(delay).Sub(c.Clock.Now()); left > 0 && !news {
 		return left
 	}
-	c.starting.forget(p.pod.UID)
+	c.starting.forget(p.Pod.UID)
 	return 0
 }
 
@@ -38,13 +39,13 @@ const imageTimeout, lastImageTimeout = time.Second, 30 * time.Second
 
 // imageDelay returns how long the status update should wait for the agent to report a container's image ID. The reason
 // is that a kubelet always reports a running container with its image ID.
-func (c *Controller) imageDelay(p *pass) (left time.Duration) {
+func (c *Controller) imageDelay(p *pass.Pass) (left time.Duration) {
 	timeout := imageTimeout
-	if len(live(p.entry)) == 0 {
+	if len(live(p.Entry)) == 0 {
 		timeout = lastImageTimeout
 	}
-	for _, k := range p.containers {
-		if p.driver == translate.DriverDocker && (k.Run.Running() || k.Run.DockerImage != "") && k.Run.Image == "" {
+	for _, k := range p.Containers {
+		if p.Driver == translate.DriverDocker && (k.Run.Running() || k.Run.DockerImage != "") && k.Run.Image == "" {
 			left = max(left, k.Run.Started.Add(timeout).Sub(c.Clock.Now()))
 		}
 	}

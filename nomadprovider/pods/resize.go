@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -26,21 +27,21 @@ type allocatedSize struct {
 	job  uint64
 }
 
-// observeSize sets p.resize. A new leader begins with the size that the containers have.
-func (c *Controller) observeSize(p *pass) {
-	r := &p.resize
-	if !p.registered && translate.AllocID(&p.pod.Status) == "" {
-		r.Allocated, r.Actual = podsize.Of(p.pod), podsize.Of(p.pod) // the job will have this size
+// observeSize sets p.Resize. A new leader begins with the size that the containers have.
+func (c *Controller) observeSize(p *pass.Pass) {
+	r := &p.Resize
+	if !p.Registered && translate.AllocID(&p.Pod.Status) == "" {
+		r.Allocated, r.Actual = podsize.Of(p.Pod), podsize.Of(p.Pod) // the job will have this size
 		return
 	}
-	r.Actual = p.admitted.Size(p.pod)
-	own := p.containers[:min(len(p.containers), len(r.Actual))]
+	r.Actual = p.Admitted.Size(p.Pod)
+	own := p.Containers[:min(len(p.Containers), len(r.Actual))]
 	for i, k := range own {
 		if k.State == podview.Running && !k.Run.Size.IsZero() {
 			r.Actual[i], r.Error = k.Run.Size.Amounts, cmp.Or(r.Error, k.Run.ResizeError)
 		}
 	}
-	if last := c.sizes.get(p.pod.UID); last.size != nil && last.job == p.entry.Job.CreateIndex {
+	if last := c.sizes.get(p.Pod.UID); last.size != nil && last.job == p.Entry.Job.CreateIndex {
 		r.Allocated = last.size
 	} else {
 		r.Allocated = slices.Clone(r.Actual)
@@ -52,57 +53,43 @@ func (c *Controller) observeSize(p *pass) {
 	}
 }
 
-// growthFor returns what a size needs beyond the pod's own job.
-func (p *pass) growthFor(size podsize.Size) podsize.Reservation {
-	s := p.admitted.Sizing
-	if s == nil || slices.Equal(size, s.First) {
-		return podsize.Reservation{}
-	}
-	return translate.Reservation(size.Pod(p.pod), p.profile).Beyond(s.Reserved)
-}
-
-// resizedUnplaced reports whether the pod waits for a client with a size that it no longer asks for.
-func (p *pass) resizedUnplaced() bool {
-	return p.admitted.Sizing != nil && !slices.Equal(p.admitted.Sizing.First, podsize.Of(p.pod))
-}
-
 // syncSize allocates the size in the pod's spec if there is room, and keeps Nomad's reservation as large as needed.
-func (c *Controller) syncSize(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
-	r, wanted := &p.resize, podsize.Of(p.pod)
-	if p.alloc == nil || p.ending() {
-		r.Pending = p.admitted.FixedSize(p.pod)
+func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+	r, wanted := &p.Resize, podsize.Of(p.Pod)
+	if p.Alloc == nil || p.Ending() {
+		r.Pending = p.Admitted.FixedSize(p.Pod)
 		r.Deferred, r.Pending = r.Pending == "", cmp.Or(r.Pending, "the pod does not run on a Nomad client")
 		return 0, nil
 	}
-	needed, changed := p.growthFor(r.Allocated).Max(p.growthFor(r.Actual)), !slices.Equal(wanted, r.Allocated)
+	needed, changed := p.GrowthFor(r.Allocated).Max(p.GrowthFor(r.Actual)), !slices.Equal(wanted, r.Allocated)
 	if changed {
-		c.sizes.swap(p.pod.UID, allocatedSize{r.Allocated, p.entry.Job.CreateIndex})
-		c.waitForClients(p.pod.UID)
+		c.sizes.swap(p.Pod.UID, allocatedSize{r.Allocated, p.Entry.Job.CreateIndex})
+		c.waitForClients(p.Pod.UID)
 		if r.Pending = c.infeasible(p); r.Pending == "" {
-			r.Deferred, r.Pending = true, c.Fleet.RefusesResize(p.pod, &p.profile)
+			r.Deferred, r.Pending = true, c.Fleet.RefusesResize(p.Pod, &p.Profile)
 		}
 		if r.Pending == "" {
-			needed = needed.Max(p.growthFor(wanted))
+			needed = needed.Max(p.GrowthFor(wanted))
 		}
 	}
 	held, requeueAfter, err := c.reserveGrowth(ctx, p, needed)
 	if !changed || r.Pending != "" {
 		return requeueAfter, err
 	}
-	switch more := p.growthFor(wanted).Beyond(held); {
+	switch more := p.GrowthFor(wanted).Beyond(held); {
 	case more == podsize.Reservation{}:
-		r.Pending = c.Fleet.Resize(p.pod, &p.profile)
+		r.Pending = c.Fleet.Resize(p.Pod, &p.Profile)
 	case err != nil:
-		r.Pending = truncate(err.Error(), 900)
+		r.Pending = pass.Truncate(err.Error(), 900)
 	default:
 		r.Pending = fmt.Sprintf("Nomad has not reserved another %d MHz and %d MiB on client %s: it may be full or ineligible",
-			more.MHz, more.MB, p.alloc.NodeName)
+			more.MHz, more.MB, p.Alloc.NodeName)
 	}
 	if r.Pending == "" {
-		c.sizes.swap(p.pod.UID, allocatedSize{wanted, p.entry.Job.CreateIndex})
+		c.sizes.swap(p.Pod.UID, allocatedSize{wanted, p.Entry.Job.CreateIndex})
 		c.observeSize(p)
-		c.markDirty(p.pod.UID)
-		if len(p.profile.Limits) > 0 {
+		c.markDirty(p.Pod.UID)
+		if len(p.Profile.Limits) > 0 {
 			c.RequeueWaiting()
 		}
 	}
@@ -110,17 +97,17 @@ func (c *Controller) syncSize(ctx context.Context, p *pass) (requeueAfter time.D
 }
 
 // infeasible returns why the pod can never have the size of its spec, or "".
-func (c *Controller) infeasible(p *pass) string {
-	if why := p.admitted.FixedSize(p.pod); why != "" {
+func (c *Controller) infeasible(p *pass.Pass) string {
+	if why := p.Admitted.FixedSize(p.Pod); why != "" {
 		return why
 	}
 	unsized := func(k *podview.Container) bool { return k.Run.Running() && k.Run.Size.IsZero() }
-	if c.oldAgent(p) || p.containers.Any(unsized) {
+	if c.oldAgent(p) || p.Containers.Any(unsized) {
 		return "the pod was started by a Nomad client of an earlier release: upgrade it, and create a new pod"
 	}
-	client, _ := c.Fleet.Client(p.alloc.NodeID)
+	client, _ := c.Fleet.Client(p.Alloc.NodeID)
 	all := podsize.Reservation{MHz: client.MHz - client.ReservedMHz, MB: client.MemoryMB - client.ReservedMemoryMB}
-	if need := translate.Reservation(p.pod, p.profile); client.ID != "" && !all.Covers(need) {
+	if need := translate.Reservation(p.Pod, p.Profile); client.ID != "" && !all.Covers(need) {
 		return fmt.Sprintf("Node didn't have enough capacity: the pod needs %d MHz and %d MiB, and Nomad client %s has "+
 			"%d MHz and %d MiB", need.MHz, need.MB, client.Name, all.MHz, all.MB)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
@@ -19,15 +20,15 @@ import (
 const restartPatience = 5 * time.Second
 
 // oldAgent reports whether the agent of a placed pod is known to be from a release that restarts nothing in place.
-func (c *Controller) oldAgent(p *pass) bool {
-	client, _ := c.Fleet.Client(p.alloc.NodeID)
+func (c *Controller) oldAgent(p *pass.Pass) bool {
+	client, _ := c.Fleet.Client(p.Alloc.NodeID)
 	return agentversion.Parse(client.Agent).Lacks(agentversion.RestartInPlace)
 }
 
 // repeatOf is [podview.View.Repeat] for a pod that goes on.
-func (c *Controller) repeatOf(p *pass) (podview.Repeat, *podview.Container) {
-	state, first := p.containers.Repeat()
-	if state == podview.RepeatNone || p.entry.Job.Stopped || p.alloc.ClientTerminalStatus() || c.oldAgent(p) {
+func (c *Controller) repeatOf(p *pass.Pass) (podview.Repeat, *podview.Container) {
+	state, first := p.Containers.Repeat()
+	if state == podview.RepeatNone || p.Entry.Job.Stopped || p.Alloc.ClientTerminalStatus() || c.oldAgent(p) {
 		return podview.RepeatNone, nil
 	}
 	return state, first
@@ -41,49 +42,49 @@ type repeatRequest struct {
 }
 
 // repeatInit makes Nomad run the init containers again in a new sandbox.
-func (c *Controller) repeatInit(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
+func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
 	state, first := c.repeatOf(p)
-	if state == podview.RepeatNone || !c.Fleet.AgentConnected(p.alloc.NodeID) {
+	if state == podview.RepeatNone || !c.Fleet.AgentConnected(p.Alloc.NodeID) {
 		return 0, nil
 	}
 	pause := 2 * restartPatience
 	if state == podview.RepeatFinished {
 		pause = time.Minute // Nomad's report can be late, and a second request would block the tasks for good
 	}
-	if last := c.repeats.get(p.pod.UID); last.after == first.Run.ID && p.now.Sub(last.at) < pause {
-		return last.at.Add(pause).Sub(p.now), nil
+	if last := c.repeats.get(p.Pod.UID); last.after == first.Run.ID && p.Now.Sub(last.at) < pause {
+		return last.at.Add(pause).Sub(p.Now), nil
 	}
 	if state == podview.RepeatFinished {
-		err = requestRestart(ctx, p.alloc, c.Nomad.Allocations().RestartAllTasks)
+		err = requestRestart(ctx, p.Alloc, c.Nomad.Allocations().RestartAllTasks)
 	}
-	for _, k := range p.containers {
+	for _, k := range p.Containers {
 		if state == podview.RepeatPending && k.HoldsBack(first) {
 			err = errors.Join(err, c.restartTask(ctx, k))
 		}
 	}
 	if err == nil {
-		c.repeats.swap(p.pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
+		c.repeats.swap(p.Pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
 	}
 	return pause, err
 }
 
 // followsImages reports whether a changed image restarts a container of the pod.
-func (c *Controller) followsImages(p *pass) bool {
-	return p.hasInputs() && p.alloc != nil && !c.oldAgent(p)
+func (c *Controller) followsImages(p *pass.Pass) bool {
+	return p.HasInputs() && p.Alloc != nil && !c.oldAgent(p)
 }
 
 // restartReplaced sends the stop signal through Nomad to the containers for which the agent asks.
-func (c *Controller) restartReplaced(ctx context.Context, p *pass) (time.Duration, error) {
-	for _, k := range p.containers {
-		sent := c.replaced.get(p.pod.UID)
+func (c *Controller) restartReplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	for _, k := range p.Containers {
+		sent := c.replaced.get(p.Pod.UID)
 		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
 			continue
 		}
 		if err := c.restartTask(ctx, k); err != nil {
 			return 0, err
 		}
-		c.replaced.swap(p.pod.UID, with(sent, k.Task, k.Run.ID))
-		c.enqueue(p.pod.UID) // the states of the others are old by now
+		c.replaced.swap(p.Pod.UID, with(sent, k.Task, k.Run.ID))
+		c.enqueue(p.Pod.UID) // the states of the others are old by now
 		break
 	}
 	return 0, nil

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // Nomad's reports are late, and it misses the start of a sleeper. A real Nomad does that only by chance.
@@ -43,7 +44,7 @@ func TestRepeatInit(t *testing.T) {
 
 	run.Rule.Once = true
 	r.runs["init-a1"] = run
-	if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.reason != reasonNetworkLost {
+	if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.Reason != pass.ReasonNetworkLost {
 		t.Errorf("got %+v for an init container that must not run again", d)
 	}
 }
@@ -68,7 +69,7 @@ func TestLostKernelAwaitsExits(t *testing.T) {
 	states := tasks{"init": ended(0, epoch, epoch), "side": running(0, epoch), "web": running(0, epoch)}
 	want := func(when, reason string) {
 		t.Helper()
-		if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.reason != reason {
+		if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.Reason != reason {
 			t.Errorf("%s: got %+v, want the reason %q", when, d, reason)
 		}
 	}
@@ -76,9 +77,9 @@ func TestLostKernelAwaitsExits(t *testing.T) {
 	states["side"] = crashed(137, 1, epoch, epoch.Add(second))
 	want("with only Nomad's exit", "")
 	r.clock.Step(agentTimeout)
-	want("with a silent agent", reasonNetworkLost)
+	want("with a silent agent", pass.ReasonNetworkLost)
 	side.End("", epoch.Add(second))
 	side.Last().OOMKilled = true
 	r.runs["side-a1"] = side
-	want("with the agent's exit", reasonEvicted)
+	want("with the agent's exit", pass.ReasonEvicted)
 }

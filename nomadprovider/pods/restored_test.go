@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -219,7 +220,7 @@ func TestPodWithoutRecordsEnds(t *testing.T) {
 		r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return c.connected }, r.clock))
 		pod, e := r.pod(withStatus), entry("running", tasks{"web": running(0, epoch)})
 		for _, want := range []bool{false, c.ends} {
-			if d := r.disruptionOf(r.newPass(pod, e, true)); (d.reason == reasonAllocLost) != want {
+			if d := r.disruptionOf(r.newPass(pod, e, true)); (d.Reason == pass.ReasonAllocLost) != want {
 				t.Errorf("%s, after %s: got %+v", name, r.clock.Since(epoch), d)
 			}
 			r.clock.Step(recordPatience)

@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -24,25 +25,25 @@ import (
 const holdPoll = 100 * time.Millisecond
 
 // awaitRoom reports that a pod waits for room on a client.
-func (c *Controller) awaitRoom(ctx context.Context, p *pass, why string) (time.Duration, error) {
-	c.waitForClients(p.pod.UID)
-	c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonUnplaced,
+func (c *Controller) awaitRoom(ctx context.Context, p *pass.Pass, why string) (time.Duration, error) {
+	c.waitForClients(p.Pod.UID)
+	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonUnplaced,
 		"No Nomad client can run the pod: "+why)
 	facts := c.facts(p)
 	facts.Unplaced = why // starts the placementTimeout of a burst pod
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: why}
 	// Try again later, too, because a pod may have left since the pods were counted.
-	return time.Minute, c.patchStatus(ctx, p, translate.Status(p.pod, nil, facts))
+	return time.Minute, c.patchStatus(ctx, p, translate.Status(p.Pod, nil, facts))
 }
 
 // beyondCapacity names a resource of which a pod requests more than the client of its Node has. kube-scheduler has not
 // sent such a pod, and would send no other while it waits. So it fails as on a kubelet, unless it would be replaced.
-func (c *Controller) beyondCapacity(p *pass) corev1.ResourceName {
-	client, _ := c.Fleet.Client(p.profile.Client)
-	if client.ID == "" || metav1.GetControllerOfNoCopy(p.pod) != nil {
+func (c *Controller) beyondCapacity(p *pass.Pass) corev1.ResourceName {
+	client, _ := c.Fleet.Client(p.Profile.Client)
+	if client.ID == "" || metav1.GetControllerOfNoCopy(p.Pod) != nil {
 		return ""
 	}
-	switch all, requests := fleet.Allocatable(client, &p.profile), fleet.RequestsOf(p.pod); {
+	switch all, requests := fleet.Allocatable(client, &p.Profile), fleet.RequestsOf(p.Pod); {
 	case requests.MilliCPU > all.Cpu().MilliValue():
 		return corev1.ResourceCPU
 	case requests.Memory > all.Memory().Value():
@@ -93,12 +94,12 @@ func (s sharing) Resubmit(client string) (rivals bool) {
 }
 
 // avoid keeps a new job off the clients whose room is promised to other pods.
-func (s sharing) avoid(p *pass, job *api.Job) {
+func (s sharing) avoid(p *pass.Pass, job *api.Job) {
 	if s.Room == nil {
 		return
 	}
-	clients := s.Room.Handovers.Avoid(p.pod, &p.profile)
-	s.avoided.swap(p.pod.UID, &clients)
+	clients := s.Room.Handovers.Avoid(p.Pod, &p.Profile)
+	s.avoided.swap(p.Pod.UID, &clients)
 	for _, id := range clients {
 		job.Constrain(room.Avoiding(id))
 	}

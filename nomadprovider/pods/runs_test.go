@@ -34,7 +34,7 @@ func TestRuns(t *testing.T) {
 	e.Job.Admission = dockerRecord
 	list := func() string {
 		var out []string
-		for _, r := range newFixture(t).newPass(pod, e, true).runs() {
+		for _, r := range runningContainers(newFixture(t).newPass(pod, e, true)) {
 			out = append(out, fmt.Sprintf("%s in %s since %s", r.Container, r.Alloc.ID, r.StartedAt.Sub(epoch)))
 		}
 		return strings.Join(out, ", ")

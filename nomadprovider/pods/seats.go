@@ -11,19 +11,20 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// updateSeat tells the Fleet which client the pod uses, and sets p.surplus and p.pressured.
-func (c *Controller) updateSeat(p *pass) {
+// updateSeat tells the Fleet which client the pod uses, and sets p.Surplus and p.Pressured.
+func (c *Controller) updateSeat(p *pass.Pass) {
 	switch {
-	case finished(p.pod), p.alloc != nil && p.alloc.ClientTerminalStatus(), p.alloc == nil && p.entry.Unplaced != "":
-		c.releaseSeat(p.pod.UID)
-	case p.alloc != nil:
+	case finished(p.Pod), p.Alloc != nil && p.Alloc.ClientTerminalStatus(), p.Alloc == nil && p.Entry.Unplaced != "":
+		c.releaseSeat(p.Pod.UID)
+	case p.Alloc != nil:
 		// Reject only a new pod. A client can have more pods from before the limit was lowered.
-		isNew := translate.AllocID(&p.pod.Status) == "" && !c.registrations.get(p.pod.UID).IsZero()
-		p.surplus = !c.Fleet.Placed(p.resize.Allocated.Pod(p.pod), p.alloc.NodeID, &p.profile) && isNew
-		p.pressured = isNew && c.Fleet.HasDiskPressure(p.alloc.NodeID) && !fleet.Critical(p.pod)
+		isNew := translate.AllocID(&p.Pod.Status) == "" && !c.registrations.get(p.Pod.UID).IsZero()
+		p.Surplus = !c.Fleet.Placed(p.Resize.Allocated.Pod(p.Pod), p.Alloc.NodeID, &p.Profile) && isNew
+		p.Pressured = isNew && c.Fleet.HasDiskPressure(p.Alloc.NodeID) && !fleet.Critical(p.Pod)
 	}
 }
 
@@ -46,39 +47,39 @@ func (c *Controller) countSeats(uids []types.UID) {
 
 // withdrawn reports whether [Controller.withdraw] has begun to remove the job. If Nomad has placed the job meanwhile,
 // it can be replaced only if it cannot have started without the pod's files.
-func (c *Controller) withdrawn(p *pass) bool {
-	if p.entry.Job.Stopped && len(p.entry.Allocs) == 0 && room.IsStuck(p.pod) && c.registrations.get(p.pod.UID).IsZero() {
+func (c *Controller) withdrawn(p *pass.Pass) bool {
+	if p.Entry.Job.Stopped && len(p.Entry.Allocs) == 0 && room.IsStuck(p.Pod) && c.registrations.get(p.Pod.UID).IsZero() {
 		return true // an earlier leader may have begun
 	}
-	last := c.withdrawals.get(p.pod.UID)
-	return last != 0 && p.entry.Job.CreateIndex <= last &&
-		(p.alloc == nil || !p.mayHaveRun() || p.driver == translate.DriverMock) // a mock runs nothing
+	last := c.withdrawals.get(p.Pod.UID)
+	return last != 0 && p.Entry.Job.CreateIndex <= last &&
+		(p.Alloc == nil || !p.MayHaveRun() || p.Driver == translate.DriverMock) // a mock runs nothing
 }
 
 // withdrawIfRoom purges an unplaced job that avoids the wrong clients, or whose pod was resized. A job never
 // changes, so the pod needs a new one. Nomad's event for the purge requeues the pod.
-func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass) error {
-	if p.alloc != nil || p.entry.Unplaced == "" {
+func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
+	if p.Alloc != nil || p.Entry.Unplaced == "" {
 		return nil
 	}
-	c.waitForClients(p.pod.UID)
-	_, outdated := sharing{c}.compare(p.pod, p.entry)
-	if !outdated && !c.Fleet.RoomAgain(p.pod, p.entry.Failure, &p.profile) && !p.resizedUnplaced() {
+	c.waitForClients(p.Pod.UID)
+	_, outdated := sharing{c}.compare(p.Pod, p.Entry)
+	if !outdated && !c.Fleet.RoomAgain(p.Pod, p.Entry.Failure, &p.Profile) && !p.ResizedUnplaced() {
 		return nil
 	}
 	return c.withdraw(ctx, p)
 }
 
 // withdraw takes the next step to remove a job in which nothing has started. Nomad's events requeue the pod.
-func (c *Controller) withdraw(ctx context.Context, p *pass) error {
-	job := p.entry.Job
-	c.withdrawals.swap(p.pod.UID, job.CreateIndex)
+func (c *Controller) withdraw(ctx context.Context, p *pass.Pass) error {
+	job := p.Entry.Job
+	c.withdrawals.swap(p.Pod.UID, job.CreateIndex)
 	placed, err := c.stopUnplaced(ctx, job)
-	if err != nil || placed && p.alloc == nil || len(liveAll(p.entry)) > 0 {
+	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
 		return err // two jobs must never run for one pod
 	}
-	c.projections.forget(p.pod.UID)
-	return c.purge(ctx, p.entry)
+	c.projections.forget(p.Pod.UID)
+	return c.purge(ctx, p.Entry)
 }
 
 // stopUnplaced stops a job that seems to have no allocation. It reports whether Nomad has placed the job just before.

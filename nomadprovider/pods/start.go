@@ -19,31 +19,32 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // start creates and registers a pod's job.
-func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) {
-	namespace, reserved := p.profile.Namespace, false
+func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	namespace, reserved := p.Profile.Namespace, false
 	defer func() {
 		if !reserved {
-			c.Ledger.Cancel(p.pod.UID)
+			c.Ledger.Cancel(p.Pod.UID)
 		}
 	}()
-	if c.jobWasRejected(p.pod) {
+	if c.jobWasRejected(p.Pod) {
 		return 0, nil
 	}
-	c.beginTimeline(p.pod)
-	if c.portsTaken(p.pod) {
+	c.beginTimeline(p.Pod)
+	if c.portsTaken(p.Pod) {
 		return c.rejectPorts(ctx, p)
 	}
 	if name := string(c.beyondCapacity(p)); name != "" {
 		return 0, c.fail(ctx, p, "OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+name+
 			": lower the requests, or remove spec.nodeName")
 	}
-	if err := c.objects.Admit(c.runCtx, p.pod); err != nil {
-		c.once.FailedMount(p.pod, err.Error())
+	if err := c.objects.Admit(c.runCtx, p.Pod); err != nil {
+		c.once.FailedMount(p.Pod, err.Error())
 		return filesRetry, c.reportWaiting(ctx, p, reasonCreating, err.Error())
 	}
 	result, ready, err := c.translate(ctx, p)
@@ -56,54 +57,54 @@ func (c *Controller) start(ctx context.Context, p *pass) (time.Duration, error) 
 	if ready, err := c.admitAddress(ctx, p, result.Job); !ready || err != nil {
 		return 0, err
 	}
-	holder, verdict := c.claims.Check(p.forClaims())
+	holder, verdict := c.claims.Check(forClaims(p))
 	if verdict.Wait {
-		message, retry := c.claims.Wait(p.forClaims(), verdict)
+		message, retry := c.claims.Wait(forClaims(p), verdict)
 		return retry, c.reportWaiting(ctx, p, reasonCreating, message)
 	}
 	if verdict.Other.UID != "" {
 		fleet.Pin(result.Job, verdict.Client)
 	}
 	clientmeta.RequireNamespace(result.Job, c.Cluster, namespace)
-	if msg := c.Fleet.Admit(p.pod, &p.profile); msg != "" {
+	if msg := c.Fleet.Admit(p.Pod, &p.Profile); msg != "" {
 		return c.awaitRoom(ctx, p, msg)
 	}
-	if msg := c.Fleet.Steer(p.pod, result.Job, &p.profile); msg != "" {
+	if msg := c.Fleet.Steer(p.Pod, result.Job, &p.Profile); msg != "" {
 		return c.awaitRoom(ctx, p, msg)
 	}
 	sharing{c}.avoid(p, result.Job)
-	c.reach(p.pod.UID, podTranslated)
+	c.reach(p.Pod.UID, podTranslated)
 	id := *result.Job.ID
-	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.pod, result.Items, projection.Fresh)
+	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.Pod, result.Items, projection.Fresh)
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)
 	}
 	if reserved = c.claims.Reserve(holder); !reserved {
-		c.releaseSeat(p.pod.UID)
-		c.enqueue(p.pod.UID)
+		c.releaseSeat(p.Pod.UID)
+		c.enqueue(p.Pod.UID)
 		return 0, nil
 	}
-	c.registrations.swap(p.pod.UID, c.Clock.Now())
-	c.starting.swap(p.pod.UID, struct{}{})
-	created, err := c.register(ctx, p.pod.UID, namespace, result.Job)
+	c.registrations.swap(p.Pod.UID, c.Clock.Now())
+	c.starting.swap(p.Pod.UID, struct{}{})
+	created, err := c.register(ctx, p.Pod.UID, namespace, result.Job)
 	if !created {
-		c.avoided.forget(p.pod.UID) // Nomad may have the job of another try
+		c.avoided.forget(p.Pod.UID) // Nomad may have the job of another try
 	}
 	switch {
 	case created:
-		c.reach(p.pod.UID, podRegistered)
-		c.markProjected(p.pod.UID, result.Items, refreshAfter)
+		c.reach(p.Pod.UID, podRegistered)
+		c.markProjected(p.Pod.UID, result.Items, refreshAfter)
 	case jobRejected(err):
 		return 0, c.rejectJob(ctx, p, err)
 	case connect.Denied(err):
 		message := deniedMessage(namespace, result.Job)
 		err = fmt.Errorf("register job %s: %s: %w", id, message, err)
-		c.recordSyncError(p.pod, err)
+		c.recordSyncError(p.Pod, err)
 		return 0, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, message))
 	case err != nil:
 		return 0, fmt.Errorf("register job %s: %w", id, err)
 	}
-	c.recordApproximations(p.pod, id, result.Notes)
+	c.recordApproximations(p.Pod, id, result.Notes)
 	return refreshAfter, nil
 }
 
@@ -150,28 +151,21 @@ func (c *Controller) recordApproximations(pod *corev1.Pod, id string, notes []tr
 		}
 	}
 	if len(parts) > 0 {
-		msg := truncate(strings.Join(parts, "; "), 900)
+		msg := pass.Truncate(strings.Join(parts, "; "), 900)
 		c.Recorder.Eventf(pod, corev1.EventTypeNormal, reasonApprox, "job %s: %s", id, msg)
 	}
 }
 
-func truncate(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	return s[:n] + " ..."
-}
-
 // translate converts the pod to a Nomad job. ready is false until the pod's ConfigMaps, Secrets and claims are cached.
-func (c *Controller) translate(ctx context.Context, p *pass) (result *translate.Result, ready bool, err error) {
+func (c *Controller) translate(ctx context.Context, p *pass.Pass) (result *translate.Result, ready bool, err error) {
 	in, ready, err := c.inputs(p)
 	if err != nil || !ready {
 		return nil, ready, err
 	}
-	c.machineTypes.get(p.pod.UID).apply(p.pod, &in)
-	if result, err = admission.Admit(p.pod, in); err == nil && result.Files != nil {
+	c.machineTypes.get(p.Pod.UID).apply(p.Pod, &in)
+	if result, err = admission.Admit(p.Pod, in); err == nil && result.Files != nil {
 		// Upkeep reports the other errors.
-		if _, _, excess := c.writer.Fit(ctx, p.pod, result.Files); errors.As(excess, new(*limits.Error)) {
+		if _, _, excess := c.writer.Fit(ctx, p.Pod, result.Files); errors.As(excess, new(*limits.Error)) {
 			err = excess
 		}
 	}
@@ -180,33 +174,33 @@ func (c *Controller) translate(ctx context.Context, p *pass) (result *translate.
 
 // inputs collects the data that [translate.Job] needs besides the pod. ready is false until the pod's ConfigMaps,
 // Secrets and claims have been read.
-func (c *Controller) inputs(p *pass) (in translate.Inputs, ready bool, err error) {
-	if !c.objects.Watch(c.runCtx, p.pod) {
+func (c *Controller) inputs(p *pass.Pass) (in translate.Inputs, ready bool, err error) {
+	if !c.objects.Watch(c.runCtx, p.Pod) {
 		return in, false, nil
 	}
-	in = translate.Inputs{Cluster: c.Cluster, Node: p.profile, Layout: p.layout(), Allocatable: c.allocatable(p)}
-	in.NewImages, in.TrustBundles, in.Size = c.followsImages(p), c.objects.TrustBundles(p.pod), p.resize.Allocated
-	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.pod.UID)
-	if in.Claims = c.objects.Claims(p.pod); len(in.Claims) > 0 {
-		c.waitForClients(p.pod.UID) // call this before HostVolume, so that no client change is missed
+	in = translate.Inputs{Cluster: c.Cluster, Node: p.Profile, Layout: p.Layout(), Allocatable: c.allocatable(p)}
+	in.NewImages, in.TrustBundles, in.Size = c.followsImages(p), c.objects.TrustBundles(p.Pod), p.Resize.Allocated
+	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.Pod.UID)
+	if in.Claims = c.objects.Claims(p.Pod); len(in.Claims) > 0 {
+		c.waitForClients(p.Pod.UID) // call this before HostVolume, so that no client change is missed
 	}
 	for name, claim := range in.Claims {
 		if claim.Volume == nil {
 			continue
 		}
 		if volume, ok := translate.HostVolumeName(claim.Volume); ok {
-			claim.Paths = c.nodes[p.pod.Spec.NodeName].HostVolume(volume)
+			claim.Paths = c.nodes[p.Pod.Spec.NodeName].HostVolume(volume)
 			in.Claims[name] = claim
 		}
 	}
-	in.Services, err = c.visibleServices(p.pod)
+	in.Services, err = c.visibleServices(p.Pod)
 	return in, true, err
 }
 
 // handleStartError handles an error that prevents the registration of the pod's job. If an object is missing, the pod
 // waits, and the pod status shows the reason. An unsupported pod is rejected. Other errors are returned, so that
 // the pass is retried.
-func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) error {
+func (c *Controller) handleStartError(ctx context.Context, p *pass.Pass, err error) error {
 	var rejected *translate.RejectedError
 	var missing *translate.MissingError
 	var large *projection.TooLargeError
@@ -221,7 +215,7 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 	case errors.As(err, &missing):
 		reason := reasonConfigError
 		if len(missing.Claims) > 0 {
-			c.once.FailedMount(p.pod, strings.Join(missing.Claims, "; "))
+			c.once.FailedMount(p.Pod, strings.Join(missing.Claims, "; "))
 		}
 		if len(missing.Messages) == 0 {
 			reason = reasonCreating
@@ -232,8 +226,8 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass, err error) e
 }
 
 // reportWaiting writes into the pod's status why the pod has no job yet.
-func (c *Controller) reportWaiting(ctx context.Context, p *pass, reason, message string) error {
+func (c *Controller) reportWaiting(ctx context.Context, p *pass.Pass, reason, message string) error {
 	facts := c.facts(p)
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
-	return c.patchStatus(ctx, p, translate.Status(p.pod, nil, facts))
+	return c.patchStatus(ctx, p, translate.Status(p.Pod, nil, facts))
 }

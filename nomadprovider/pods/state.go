@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // perPod is what one step of a pass remembers about each pod. A restart of nomad-kubelet loses it. That is harmless:
@@ -84,7 +85,7 @@ type steps struct {
 	pendingExits  perPod[time.Time]                 // view.go: since when the details of an exit are missing
 	expired       perPod[bool]                      // deadline.go: activeDeadlineSeconds is exceeded
 	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
-	disruptions   perPod[disruption]                // disruption.go: it can be newer than the cached status
+	disruptions   perPod[pass.Disruption]           // disruption.go: it can be newer than the cached status
 	lostJobs      perPod[lostJob]                   // lostjob.go
 	unrecorded    perPod[time.Time]                 // vanished.go: since when the agent has no record
 	silences      perPod[silence]                   // silent.go

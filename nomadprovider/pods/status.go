@@ -15,28 +15,29 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // facts collects the data that [translate.Status] needs besides the pod and the allocation.
-func (c *Controller) facts(p *pass) translate.Facts {
+func (c *Controller) facts(p *pass.Pass) translate.Facts {
 	view, _, _ := c.statusView(p)
 	f := view.Facts()
-	f.Now, f.Ephemeral, f.Held = c.Clock.Now(), p.ephemeral, map[string]*corev1.ContainerStateWaiting{}
-	f.Resize = p.resize
+	f.Now, f.Ephemeral, f.Held = c.Clock.Now(), p.Ephemeral, map[string]*corev1.ContainerStateWaiting{}
+	f.Resize = p.Resize
 	for _, k := range view {
-		f.Held[k.Task] = held(k.Run.NextStart)
+		f.Held[k.Task] = pass.Held(k.Run.NextStart)
 	}
-	if p.alloc != nil {
-		f.Addresses, f.Waiting = c.addresses(p), c.files.get(p.pod.UID).image.waiting
+	if p.Alloc != nil {
+		f.Addresses, f.Waiting = c.addresses(p), c.files.get(p.Pod.UID).image.waiting
 	}
 	return f
 }
 
-func (c *Controller) addresses(p *pass) translate.Addresses {
-	a := translate.Addresses{HostNetwork: p.profile.Network == translate.NetworkHost}
-	if n := c.nodes[p.pod.Spec.NodeName]; n != nil {
-		a.HostIP = n.HostIP(p.alloc.NodeID)
+func (c *Controller) addresses(p *pass.Pass) translate.Addresses {
+	a := translate.Addresses{HostNetwork: p.Profile.Network == translate.NetworkHost}
+	if n := c.nodes[p.Pod.Spec.NodeName]; n != nil {
+		a.HostIP = n.HostIP(p.Alloc.NodeID)
 	}
 	return a
 }
@@ -66,8 +67,8 @@ func (c *Controller) dropNewFields(s *corev1.PodStatus) {
 
 // patchStatus updates the pod's status if the status has changed. Like the kubelet's status manager, it sends a
 // strategic merge patch. This preserves conditions and metadata that other controllers have set.
-func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.PodStatus) error {
-	pod := p.pod
+func (c *Controller) patchStatus(ctx context.Context, p *pass.Pass, status corev1.PodStatus) error {
+	pod := p.Pod
 	c.dropNewFields(&status)
 	if equality.Semantic.DeepEqual(pod.Status, status) {
 		c.statuses.swap(pod.UID, &pod.Status) // saves the memory of a copy
@@ -95,26 +96,26 @@ func (c *Controller) patchStatus(ctx context.Context, p *pass, status corev1.Pod
 
 // nomadAnnotations returns annotations that show where the pod runs in Nomad. It returns nil if the pod already has
 // them.
-func (c *Controller) nomadAnnotations(p *pass, status *corev1.PodStatus) map[string]string {
+func (c *Controller) nomadAnnotations(p *pass.Pass, status *corev1.PodStatus) map[string]string {
 	id := translate.AllocID(status)
-	if id == "" || p.pod.Annotations[translate.AnnotationAllocation] == id {
+	if id == "" || p.Pod.Annotations[translate.AnnotationAllocation] == id {
 		return nil
 	}
 	out := map[string]string{
 		translate.AnnotationAllocation: id,
-		translate.AnnotationJob:        translate.JobID(c.Cluster, p.pod.UID),
+		translate.AnnotationJob:        translate.JobID(c.Cluster, p.Pod.UID),
 		translate.AnnotationUI:         strings.TrimSuffix(c.Nomad.Address(), "/") + "/ui/allocations/" + id,
 	}
-	if p.alloc != nil && p.alloc.ID == id {
-		out[translate.AnnotationClient] = p.alloc.NodeName
+	if p.Alloc != nil && p.Alloc.ID == id {
+		out[translate.AnnotationClient] = p.Alloc.NodeName
 	}
 	// Set a low deletion cost, so that pods on Nomad are removed first. A ReplicaSet that scales down deletes the pods
 	// with the lowest cost first (KEP-2255).
-	owner := metav1.GetControllerOf(p.pod)
-	if owner != nil && owner.Kind == "ReplicaSet" && p.pod.Annotations[corev1.PodDeletionCost] == "" {
+	owner := metav1.GetControllerOf(p.Pod)
+	if owner != nil && owner.Kind == "ReplicaSet" && p.Pod.Annotations[corev1.PodDeletionCost] == "" {
 		out[corev1.PodDeletionCost] = "-100"
 	}
-	return ifRoom(p.pod, out)
+	return ifRoom(p.Pod, out)
 }
 
 func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[string]string) ([]byte, error) {
@@ -134,11 +135,11 @@ func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[strin
 }
 
 // fail sets the pod's phase to Failed, which is final.
-func (c *Controller) fail(ctx context.Context, p *pass, reason, message string) error {
-	pod := *p.pod
-	if reason == reasonLost { // a disruption, even if no container is left to stop
-		c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reason, message)
-		pod.Status = translate.DisruptedStatus(p.pod, reason, message, p.now)
+func (c *Controller) fail(ctx context.Context, p *pass.Pass, reason, message string) error {
+	pod := *p.Pod
+	if reason == pass.ReasonLost { // a disruption, even if no container is left to stop
+		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reason, message)
+		pod.Status = translate.DisruptedStatus(p.Pod, reason, message, p.Now)
 	}
-	return c.patchStatus(ctx, p, translate.FailedStatus(&pod, p.alloc, reason, truncate(message, 2000), c.facts(p)))
+	return c.patchStatus(ctx, p, translate.FailedStatus(&pod, p.Alloc, reason, pass.Truncate(message, 2000), c.facts(p)))
 }

@@ -93,16 +93,16 @@ func TestStrayWhileAgentReconnects(t *testing.T) {
 	r, pod := newStray(t, &connected, abandoned(), combine(withStatus, func(p *corev1.Pod) {
 		p.Spec.RestartPolicy = corev1.RestartPolicyNever
 	}))
-	pass := func() {
+	step := func() {
 		r.waitForObjects(r.read(pod))
 		r.must(r.reconcile(ctx, pod.UID))
 	}
 	r.agentError = errNoAgent
-	pass()
+	step()
 	r.clock.Step(agentTimeout)
-	pass()
+	step()
 	connected, r.agentError, r.sent = true, nil, nil
-	if pass(); !r.killedStray() {
+	if step(); !r.killedStray() {
 		t.Errorf("the container is never killed; the phase is %s", r.read(pod).Status.Phase)
 	}
 }

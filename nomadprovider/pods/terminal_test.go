@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // On each way out, a pod with a finalizer fails before it is removed.
@@ -21,7 +22,7 @@ func TestPodLeavesWithTerminalPhase(t *testing.T) {
 	}
 	disrupt := func(reason, status string) func(*fixture, *corev1.Pod) {
 		return func(r *fixture, pod *corev1.Pod) {
-			r.must(r.disrupt(ctx, r.newPass(pod, entry(status, nil), true), because(reason, "why")))
+			r.must(r.disrupt(ctx, r.newPass(pod, entry(status, nil), true), pass.Because(reason, "why")))
 		}
 	}
 	withInit := func(p *corev1.Pod) { p.Spec.InitContainers = []corev1.Container{{Name: "init", Image: "img"}} }
@@ -42,8 +43,8 @@ func TestPodLeavesWithTerminalPhase(t *testing.T) {
 			terminate(allocs.Entry{Job: podJob()})(r, pod)
 		}},
 		"never started": {deleting(30), terminate(entry(api.AllocClientStatusComplete, nil))},
-		"evicted":       {deleting(30), disrupt(reasonEvicted, api.AllocClientStatusComplete)},
-		"lost client":   {combine(deleting(30), withStatus), disrupt(reasonClientLost, api.AllocClientStatusLost)},
+		"evicted":       {deleting(30), disrupt(pass.ReasonEvicted, api.AllocClientStatusComplete)},
+		"lost client":   {combine(deleting(30), withStatus), disrupt(pass.ReasonClientLost, api.AllocClientStatusLost)},
 		"lost job":      {combine(deleting(30), withStatus), reconcile},
 		"forced after Nomad has lost job and client": {combine(deleting(0), ranOnX), func(r *fixture, pod *corev1.Pod) {
 			r.withClientX().forgotten = true

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -70,33 +71,33 @@ func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
 }
 
 // endTimeline exports the metrics and the trace of a pod's start, once the pod is no longer pending.
-func (c *Controller) endTimeline(p *pass, status *corev1.PodStatus) {
+func (c *Controller) endTimeline(p *pass.Pass, status *corev1.PodStatus) {
 	// Skip a pod that is being deleted, because Controller.forget exports its trace later.
-	if status.Phase == corev1.PodPending || p.pod.DeletionTimestamp != nil {
+	if status.Phase == corev1.PodPending || p.Pod.DeletionTimestamp != nil {
 		return
 	}
-	t, now := c.takeTimeline(p.pod.UID), c.Clock.Now()
+	t, now := c.takeTimeline(p.Pod.UID), c.Clock.Now()
 	if t.pod == nil {
 		return
 	}
-	if p.alloc == nil || t.at[podPlaced].IsZero() || !slices.ContainsFunc(status.ContainerStatuses, hasRun) {
+	if p.Alloc == nil || t.at[podPlaced].IsZero() || !slices.ContainsFunc(status.ContainerStatuses, hasRun) {
 		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
 	// Estimate when the images were ready: the time when the pull began, plus the pull's duration.
 	pullBegan := t.at[podPlaced]
-	if registered := c.registrations.get(p.pod.UID); registered.After(pullBegan) {
+	if registered := c.registrations.get(p.Pod.UID); registered.After(pullBegan) {
 		pullBegan = registered // the controller has replaced the pod's job, for example after a failed pull
 	}
-	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(p.containers.PullTime(!p.hasInputs()))))
+	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(p.Containers.PullTime(!p.HasInputs()))))
 	t.at[podRunning] = now
-	node := c.virtualNode(p.pod.Spec.NodeName)
+	node := c.virtualNode(p.Pod.Spec.NodeName)
 	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
 	for m, step := range startSteps {
 		t.at[m+1] = cmp.Or(t.at[m+1], t.at[m]) // a milestone can be missing, for example after a lost response
 		metrics.PodStartStep.WithLabelValues(node, step).Observe(t.at[m+1].Sub(t.at[m]).Seconds())
 	}
-	c.trace(t, "", attribute.String("nomad.allocation.id", p.alloc.ID), attribute.String("nomad.client", p.alloc.NodeName))
+	c.trace(t, "", attribute.String("nomad.allocation.id", p.Alloc.ID), attribute.String("nomad.client", p.Alloc.NodeName))
 }
 
 func hasRun(s corev1.ContainerStatus) bool {

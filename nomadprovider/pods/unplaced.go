@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // Nomad does not try an unplaced job again when a driver recovers, or when a CSI volume becomes free. And if it does try
@@ -64,18 +65,18 @@ func (c *Controller) newEvaluation() evaluation {
 
 // evaluateAgain asks Nomad to place the pod's waiting jobs if a client has recovered, or after a long time. A new
 // leader counts its first sight of the clients as a recovery.
-func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter time.Duration, err error) {
-	waiting, uid := unplacedJobs(p.entry), p.pod.UID
+func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+	waiting, uid := unplacedJobs(p.Entry), p.Pod.UID
 	unanswered := c.lacksVerdict(p)
 	if unanswered {
-		waiting = append(waiting, p.entry.Job)
+		waiting = append(waiting, p.Entry.Job)
 	}
 	if len(waiting) == 0 {
 		return 0, nil
 	}
 	c.waitForClients(uid)
 	interval := evaluationInterval
-	if assume.CSIClaimed.In(p.entry.Unplaced) {
+	if assume.CSIClaimed.In(p.Entry.Unplaced) {
 		interval = claimedInterval
 	}
 	now, pause := c.newEvaluation(), interval
@@ -90,7 +91,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 	if left := last.at.Add(pause).Sub(now.at); left > 0 {
 		return left, nil
 	}
-	if !c.evaluating.allow(p.pod.Namespace, now.at) {
+	if !c.evaluating.allow(p.Pod.Namespace, now.at) {
 		return evaluationPause, nil
 	}
 	for _, job := range waiting {
@@ -105,12 +106,12 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass) (requeueAfter t
 
 // lacksVerdict reports whether a job has neither an allocation nor a reason, and may never get one. That happens to a
 // job that follows a purged one at once. Without a reason, a job is not withdrawn for a handover.
-func (c *Controller) lacksVerdict(p *pass) bool {
-	if len(p.entry.Allocs) > 0 || p.entry.Unplaced != "" || p.entry.Job.Stopped {
+func (c *Controller) lacksVerdict(p *pass.Pass) bool {
+	if len(p.Entry.Allocs) > 0 || p.Entry.Unplaced != "" || p.Entry.Job.Stopped {
 		return false
 	}
-	_, outdated := sharing{c}.compare(p.pod, p.entry)
-	return outdated || c.withdrawals.get(p.pod.UID) != 0
+	_, outdated := sharing{c}.compare(p.Pod, p.Entry)
+	return outdated || c.withdrawals.get(p.Pod.UID) != 0
 }
 
 // unplacedJobs returns the jobs of a pod and of its ephemeral containers for which Nomad has found no client.

@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -54,21 +55,16 @@ func (c *Controller) activity(a *api.Allocation) podview.Activity {
 	return podview.Activity{Runs: c.runsOf(a), Current: c.Fleet.AgentConnected(a.NodeID)}
 }
 
-// unconfirmed reports whether it is unknown if the pod's containers run.
-func (p *pass) unconfirmed() bool {
-	return p.alloc != nil && p.alloc.ClientStatus == api.AllocClientStatusUnknown
-}
-
 // awaitClient reconciles a pod whose client is unreachable. The pod is not ready, so that Services send it no traffic.
 // If it is deleted, it stays Terminating, and its job keeps running until the agent can stop the containers.
-func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, error) {
-	pod := p.pod
-	c.sent.Update(pod.UID, p.alloc.ID, forgetStop)
+func (c *Controller) awaitClient(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	pod := p.Pod
+	c.sent.Update(pod.UID, p.Alloc.ID, forgetStop)
 	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
 	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
 		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
 			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
-			p.alloc.NodeName, fleet.DeclareGone(p.alloc.NodeID)))
+			p.Alloc.NodeName, fleet.DeclareGone(p.Alloc.NodeID)))
 	}
 	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
 		return 0, err
@@ -77,31 +73,31 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass) (time.Duration, e
 }
 
 // evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
-func (c *Controller) evictWhenDue(ctx context.Context, p *pass) (time.Duration, error) {
-	client, _ := c.Fleet.Client(p.alloc.NodeID)
+func (c *Controller) evictWhenDue(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	client, _ := c.Fleet.Client(p.Alloc.NodeID)
 	if wait, due := c.evictionDue(p, client); !due {
 		return wait, nil
 	}
-	return c.disrupt(ctx, p, because(reasonClientLost, fmt.Sprintf(
+	return c.disrupt(ctx, p, pass.Because(pass.ReasonClientLost, fmt.Sprintf(
 		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
 		client.Name, fleet.DeclareGone(client.ID))))
 }
 
 // evictionDue reports whether a pod must leave its client now, or else when to ask again.
-func (c *Controller) evictionDue(p *pass, client nomadclients.ClientInfo) (wait time.Duration, due bool) {
-	if p.profile.VirtualNode != "" {
+func (c *Controller) evictionDue(p *pass.Pass, client nomadclients.ClientInfo) (wait time.Duration, due bool) {
+	if p.Profile.VirtualNode != "" {
 		return 0, false // Kubernetes does that for the Node of a single client
 	}
-	limit, forever := fleet.Toleration(p.pod)
-	if forever || p.pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {
+	limit, forever := fleet.Toleration(p.Pod)
+	if forever || p.Pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {
 		return 0, false // a change of the pod or the client requeues the pod
 	}
 	if left := client.StatusSince.Add(limit).Sub(c.Clock.Now()); left > 0 {
 		return left, false
 	}
-	wait, paused := c.Fleet.MayEvict(client, &p.profile)
+	wait, paused := c.Fleet.MayEvict(client, &p.Profile)
 	if paused {
-		c.once.Event(p.pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
+		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
 			"The pod is not evicted, because Nomad or most of its clients are unreachable")
 	}
 	return wait, wait <= 0

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/node"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // oneClient is a Nomad with one client, which has the ID of every request.
@@ -49,10 +50,10 @@ func testLostWhileRunning(t *testing.T, status string) {
 		e := entry(status, tasks{"web": running(0, epoch)})
 		e.Allocs[0].DesiredDescription = "alloc is lost since its node is down"
 		p := r.newPass(r.read(pod), r.withConfirmedEnds(e), true)
-		p.lost = true
+		p.Lost = true
 		wait := r.must(r.disrupt(ctx, p, r.disruptionOf(p)))
-		if s := r.read(pod).Status; s.Phase != phase || s.Reason != reasonAllocLost {
-			t.Errorf("%s: got phase %s and reason %q, want %s and %s", when, s.Phase, s.Reason, phase, reasonAllocLost)
+		if s := r.read(pod).Status; s.Phase != phase || s.Reason != pass.ReasonAllocLost {
+			t.Errorf("%s: got phase %s and reason %q, want %s and %s", when, s.Phase, s.Reason, phase, pass.ReasonAllocLost)
 		}
 		return wait
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -16,18 +17,18 @@ import (
 const recordPatience = 30 * time.Second
 
 // vanished reports whether the agent knows nothing of a pod that has started, and has not for a while.
-func (c *Controller) vanished(p *pass) bool {
-	a := p.alloc
+func (c *Controller) vanished(p *pass.Pass) bool {
+	a := p.Alloc
 	recorded := func(k *podview.Container) bool { return k.Run.Allocation != "" || !k.Run.Started.IsZero() }
-	if p.driver == translate.DriverMock || a.ClientTerminalStatus() || translate.AllocID(&p.pod.Status) != a.ID ||
-		p.containers.Any(recorded) || !c.expectsAgent(a.NodeID) || !c.Fleet.AgentConnected(a.NodeID) {
-		c.unrecorded.forget(p.pod.UID)
+	if p.Driver == translate.DriverMock || a.ClientTerminalStatus() || translate.AllocID(&p.Pod.Status) != a.ID ||
+		p.Containers.Any(recorded) || !c.expectsAgent(a.NodeID) || !c.Fleet.AgentConnected(a.NodeID) {
+		c.unrecorded.forget(p.Pod.UID)
 		return false
 	}
-	since := c.unrecorded.update(p.pod.UID, func(t *time.Time) { *t = cmp.Or(*t, p.now) })
-	left := recordPatience - p.now.Sub(since)
+	since := c.unrecorded.update(p.Pod.UID, func(t *time.Time) { *t = cmp.Or(*t, p.Now) })
+	left := recordPatience - p.Now.Sub(since)
 	if left > 0 {
-		c.queue.AddAfter(p.pod.UID, left)
+		c.queue.AddAfter(p.Pod.UID, left)
 	}
 	return left <= 0
 }

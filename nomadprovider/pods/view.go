@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -23,55 +24,55 @@ const (
 )
 
 // observe adds the state of the containers to a pass, and the pod's address if only the agent has reported it.
-func (c *Controller) observe(p *pass) {
-	p.seen = podview.Input{Pod: p.pod, Driver: p.driver, Allocs: map[string]*api.Allocation{}, Reported: true}
-	for name, job := range p.entry.Ephemeral {
+func (c *Controller) observe(p *pass.Pass) {
+	p.Seen = podview.Input{Pod: p.Pod, Driver: p.Driver, Allocs: map[string]*api.Allocation{}, Reported: true}
+	for name, job := range p.Entry.Ephemeral {
 		if len(job.Allocs) > 0 {
-			p.seen.Allocs[name] = job.Allocs[0]
+			p.Seen.Allocs[name] = job.Allocs[0]
 		}
 	}
-	for _, ct := range containersOf(p.pod) {
-		p.seen.Allocs[ct.Name] = p.alloc
+	for _, ct := range pass.ContainersOf(p.Pod) {
+		p.Seen.Allocs[ct.Name] = p.Alloc
 	}
-	if p.alloc != nil && p.driver != translate.DriverMock {
+	if p.Alloc != nil && p.Driver != translate.DriverMock {
 		var names []string
-		for name, a := range p.seen.Allocs {
+		for name, a := range p.Seen.Allocs {
 			names = append(names, agentapi.ContainerName(a.ID, translate.TaskName(name)))
 		}
-		p.seen.Runs, p.seen.Reported = c.agents.Runs(p.alloc.NodeID, names)
+		p.Seen.Runs, p.Seen.Reported = c.agents.Runs(p.Alloc.NodeID, names)
 	}
-	p.seen.Outputs = c.outputs.get(p.pod.UID)
-	p.containers = podview.Of(p.seen)
-	if p.alloc == nil {
+	p.Seen.Outputs = c.outputs.get(p.Pod.UID)
+	p.Containers = podview.Of(p.Seen)
+	if p.Alloc == nil {
 		return
 	}
-	a, address := *p.alloc, p.containers.Address()
+	a, address := *p.Alloc, p.Containers.Address()
 	n := ptr.Deref(a.NetworkStatus, api.AllocNetworkStatus{})
 	missing := n.Address == "" && (a.NetworkStatus != nil || a.ClientStatus == api.AllocClientStatusPending)
-	if address == "" && missing && !p.knowsAddress() {
-		address = p.containers.FirstAddress()
+	if address == "" && missing && !p.KnowsAddress() {
+		address = p.Containers.FirstAddress()
 	}
-	if kept := p.admitted.Address; kept.IsValid() && address+n.Address != "" {
+	if kept := p.Admitted.Address; kept.IsValid() && address+n.Address != "" {
 		address = kept.String() // the guest does not use the one from CNI
 	}
 	if address != "" && address != n.Address {
-		a.NetworkStatus, p.alloc = &api.AllocNetworkStatus{Address: address, DNS: n.DNS}, &a
+		a.NetworkStatus, p.Alloc = &api.AllocNetworkStatus{Address: address, DNS: n.DNS}, &a
 	}
 }
 
 // statusView returns the containers for the pod's status. If the details of an exit are missing, it also returns how
 // long the status must wait for them, and when to look again afterwards.
-func (c *Controller) statusView(p *pass) (v podview.View, delay, requeueAfter time.Duration) {
-	in, uid := p.seen, p.pod.UID
+func (c *Controller) statusView(p *pass.Pass) (v podview.View, delay, requeueAfter time.Duration) {
+	in, uid := p.Seen, p.Pod.UID
 	if v = podview.Of(in); !v.Pending() {
 		c.pendingExits.forget(uid)
 		return v, 0, 0
 	}
 	// All calls in a pass use the same time. Otherwise, the status could have an exit that no earlier step has judged.
-	since := p.now.Sub(c.pendingExits.update(uid, func(t *time.Time) { *t = cmp.Or(*t, p.now) }))
+	since := p.Now.Sub(c.pendingExits.update(uid, func(t *time.Time) { *t = cmp.Or(*t, p.Now) }))
 	// The end of a deletion or a disruption does not wait for the agent.
 	in.Impatient = since >= agentTimeout ||
-		p.alloc != nil && p.alloc.ClientTerminalStatus() && (p.pod.DeletionTimestamp != nil || p.disrupted)
+		p.Alloc != nil && p.Alloc.ClientTerminalStatus() && (p.Pod.DeletionTimestamp != nil || p.Disrupted)
 	if v = podview.Of(in); !v.Pending() {
 		return v, 0, 0
 	}
@@ -109,11 +110,11 @@ type Run struct {
 // Runs returns the running containers of a pod, including ephemeral ones.
 func (c *Controller) Runs(pod *corev1.Pod) []Run {
 	entry, registered := c.jobs.Get(pod.UID)
-	return c.newPass(pod, entry, registered).runs()
+	return runningContainers(c.newPass(pod, entry, registered))
 }
 
-func (p *pass) runs() (out []Run) {
-	for _, k := range p.containers {
+func runningContainers(p *pass.Pass) (out []Run) {
+	for _, k := range p.Containers {
 		if k.State == podview.Running && !k.Run.Unconfirmed && !k.Alloc.ClientTerminalStatus() {
 			out = append(out, Run{k.Spec.Name, k.Alloc, k.Run.Started})
 		}

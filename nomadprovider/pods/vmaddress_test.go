@@ -21,7 +21,7 @@ func TestVMWithoutAddressSaysWhy(t *testing.T) {
 		pod.Annotations = map[string]string{vmaddress.Key: vmaddress.Keep, translate.AnnotationVMRootVolume: "data"}
 		r.waitForObjects(pod)
 		p := r.unregistered(pod)
-		p.driver, p.profile.Agent = translate.DriverQemu, agent
+		p.Driver, p.Profile.Agent = translate.DriverQemu, agent
 		if ready, err := r.admitAddress(ctx, p, &api.Job{}); ready || err != nil {
 			t.Fatalf("agent %d: got %t and error %v", agent, ready, err)
 		}
