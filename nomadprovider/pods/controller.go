@@ -156,7 +156,7 @@ const cleanUpTimeout = 15 * time.Second
 // New returns a Controller. Its work starts with [Controller.Run].
 func New(o Options) *Controller {
 	if o.Fleet == nil {
-		o.Fleet = fleet.New(nil, nil, o.Clock)
+		o.Fleet = fleet.New(nil, func(string) bool { return false }, o.Clock)
 	}
 	if o.Caches == nil {
 		o.Caches = caches.New(o.Kube)

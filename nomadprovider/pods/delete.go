@@ -33,13 +33,13 @@ func (c *Controller) terminate(ctx context.Context, p *pass.Pass) (time.Duration
 		return c.terminateUnplaced(ctx, p)
 	}
 	requeueAfter, err := c.endContainers(ctx, p, podview.GracePeriod(p.Pod))
-	_, _ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
-	facts := c.facts(p)
+	_ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
+	facts := p.Facts()
 	status := translate.Status(p.Pod, p.Alloc, facts)
 	if err == nil && len(liveAll(p.Entry)) == 0 || c.endOverdue(ctx, p) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.Pod, status, facts))
 	}
-	if _, delay, _ := c.statusView(p); delay > 0 {
+	if _, delay, _ := p.StatusView(); delay > 0 {
 		return sooner(requeueAfter, delay), err
 	}
 	return requeueAfter, errors.Join(err, c.patchStatus(ctx, p, status))
@@ -68,7 +68,7 @@ func (c *Controller) terminateUnplaced(ctx context.Context, p *pass.Pass) (time.
 func (c *Controller) removePod(ctx context.Context, p *pass.Pass, last corev1.PodStatus) error {
 	pod := p.Pod
 	if last.Phase != corev1.PodSucceeded && last.Phase != corev1.PodFailed {
-		last = translate.FinalStatus(pod, last, c.facts(p))
+		last = translate.FinalStatus(pod, last, p.Facts())
 	}
 	if err := c.patchStatus(ctx, p, last); err != nil {
 		return err

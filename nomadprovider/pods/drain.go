@@ -29,7 +29,7 @@ func (c *Controller) drain(ctx context.Context, p *pass.Pass) (retryAfter time.D
 		return 0
 	}
 	pod := p.Pod
-	client, _ := c.Fleet.Client(p.Alloc.NodeID)
+	client := &p.Client
 	if !client.Draining {
 		return 0
 	}

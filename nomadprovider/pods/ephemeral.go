@@ -34,6 +34,9 @@ const (
 
 // syncEphemeral takes the next step for every ephemeral container of the pod.
 func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+	if len(p.Pod.Spec.EphemeralContainers) == 0 {
+		return 0, nil
+	}
 	p.Ephemeral = map[string]translate.EphemeralFacts{}
 	var errs []error
 	for i := range p.Pod.Spec.EphemeralContainers {
@@ -43,11 +46,11 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAf
 	}
 	if finished(p.Pod) {
 		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
-		_, err := c.readOutputs(ctx, p)
-		_, _, wait := c.statusView(p)
+		err := c.readOutputs(ctx, p)
+		_, _, wait := p.StatusView()
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 		status := *p.Pod.Status.DeepCopy()
-		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.Pod, c.facts(p))
+		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.Pod, p.Facts())
 		errs = append(errs, c.patchStatus(ctx, p, status))
 	}
 	return requeueAfter, errors.Join(errs...)

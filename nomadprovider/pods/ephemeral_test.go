@@ -322,7 +322,7 @@ func TestEphemeralOfAFailedPod(t *testing.T) {
 	r := newFixture(t)
 	pod := r.createWithEphemeral(nil)
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "running", running(0, epoch)))
-	if err := r.fail(ctx, r.unregistered(pod), pass.ReasonReplaced, "x"); err != nil {
+	if err := r.fail(ctx, r.unregistered(pod), pass.Because(pass.ReasonReplaced, "x")); err != nil {
 		t.Fatal(err)
 	}
 	pod = r.read(pod)

@@ -310,7 +310,9 @@ func (r *fixture) newPass(pod *corev1.Pod, e allocs.Entry, registered bool) *pas
 			r.mirror(a)
 		}
 	}
-	return r.Controller.newPass(pod, e, registered)
+	p := r.observe(pod, e, registered)
+	r.remember(p)
+	return p
 }
 
 func (a fakeAgents) Done(_ context.Context, _, container string) error {
@@ -577,7 +579,11 @@ func (r *fixture) unregistered(pod *corev1.Pod) *pass.Pass {
 // mustSync syncs a pod with an entry, and returns the requested delay.
 func (r *fixture) mustSync(pod *corev1.Pod, e allocs.Entry) time.Duration {
 	r.t.Helper()
-	return r.must(r.sync(r.t.Context(), r.newPass(r.read(pod), e, true)))
+	p := r.newPass(r.read(pod), e, true)
+	if p.FailedToStart() {
+		return r.must(r.recreateJob(r.t.Context(), p))
+	}
+	return r.must(r.sync(r.t.Context(), p))
 }
 
 // addJob adds a job to the cache, as its event does.

@@ -36,7 +36,8 @@ type files struct {
 	cancel context.CancelFunc
 	// retryAt is when to send the files again after a failure.
 	retryAt time.Time
-	image   diskImage
+	// failures counts the failed downloads of a VM's disk image.
+	failures int
 }
 
 // adopt takes over the stamp that the agent has reported when it connected, so that a running pod needs neither a
@@ -52,12 +53,6 @@ func (f *files) adopt(p *pass.Pass) (adopted bool) {
 		}
 	}
 	return adopted
-}
-
-// diskImage is the state of the download of a VM's disk image.
-type diskImage struct {
-	failures int
-	waiting  *corev1.ContainerStateWaiting // nil if the image is complete
 }
 
 const (
@@ -183,8 +178,8 @@ func (c *Controller) sendVMFiles(
 		if wait == 0 && f.cancel == nil {
 			ctx, cancel = context.WithCancel(c.runCtx)
 			f.cancel = cancel
-			if hasImage && f.image.waiting == nil {
-				f.image.waiting = translate.ImageFetching()
+			if hasImage {
+				c.marks.update(pod.UID, func(m *pass.Marks) { m.Image = cmp.Or(m.Image, translate.ImageFetching()) })
 			}
 		}
 	})
@@ -207,19 +202,28 @@ func (c *Controller) filesSent(pod *corev1.Pod, alloc string, sent files, err er
 	if err == nil {
 		c.sent.Update(pod.UID, alloc, func(r *podagents.Record) {
 			r.Files = true
+			c.marks.update(pod.UID, func(m *pass.Marks) { m.Image = nil })
 			c.files.swap(pod.UID, sent)
 		})
 		return 0
 	}
-	image, wait := c.files.get(pod.UID).image, filesRetry
+	failures, wait := c.files.get(pod.UID).failures, filesRetry
 	if answer, ok := errors.AsType[*agents.Error](err); ok && answer.Status == agentapi.StatusNoImage {
-		image.failures++
-		image.waiting = translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(image.failures))
-		wait = podtime.Backoff(image.failures + 1) // the kubelet's image pull back-off
+		failures++
+		waiting := translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(failures))
+		c.marks.update(pod.UID, func(m *pass.Marks) { m.Image = waiting })
+		wait = podtime.Backoff(failures + 1) // the kubelet's image pull back-off
 	} else {
 		c.once.FailedMount(pod, "write the pod's volumes: "+err.Error())
 	}
-	c.files.update(pod.UID, func(f *files) { f.image, f.cancel, f.retryAt = image, nil, c.Clock.Now().Add(wait) })
+	c.files.update(pod.UID, func(f *files) { f.failures, f.cancel, f.retryAt = failures, nil, c.Clock.Now().Add(wait) })
 	c.markDirty(pod.UID)
 	return wait
+}
+
+// offerNewJob tells the agent that it may hold a VM back. An earlier release would let the VM wait forever.
+func offerNewJob(vm *translate.VM) {
+	if vm != nil && vm.Machine.Root != nil && vm.Machine.Root.Suspend != nil {
+		vm.Machine.Root.Suspend.ReplacesJob = true
+	}
 }

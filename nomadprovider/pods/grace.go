@@ -18,7 +18,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // As on a kubelet, a grace period counts from when the client learns of it, and deletionTimestamp plays no part. The
@@ -102,7 +101,7 @@ func (c *Controller) expectsAgent(id string) bool {
 
 // endContainers stops all containers of a pod. Containers that still run after the grace period are killed.
 func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time.Duration) (time.Duration, error) {
-	uid, outdated := p.Pod.UID, c.reportsOutdated(p)
+	uid, outdated := p.Pod.UID, p.ReportsOutdated()
 	stops := p.VMWaits() && !outdated
 	if (sharing{c}).keepsRoom(p.Pod, p.Entry, stops) {
 		return holdPoll, nil
@@ -138,12 +137,6 @@ func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time
 		return 0, err
 	}
 	return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(uid, max(grace, podtime.MinimumGrace)).killAt())
-}
-
-// reportsOutdated reports whether a container may have started since the agent's last report.
-func (c *Controller) reportsOutdated(p *pass.Pass) bool {
-	return p.Driver != translate.DriverMock && !p.Alloc.ClientTerminalStatus() && c.expectsAgent(p.Alloc.NodeID) &&
-		!c.Fleet.AgentConnected(p.Alloc.NodeID)
 }
 
 // timeForAgent returns how long the controller leaves a pod's containers to the agent, if there is a limit.

@@ -33,7 +33,7 @@ func (r *fixture) endPass(pod *corev1.Pod, e allocs.Entry) (requeueAfter time.Du
 	r.t.Helper()
 	var err error
 	p := r.newPass(r.read(pod), e, true)
-	if d := r.disruptionOf(p); d.Reason != "" {
+	if d := p.Disruption(); d.Reason != "" {
 		requeueAfter, err = r.disrupt(ctx, p, d)
 	} else if p.Unconfirmed() {
 		requeueAfter, err = r.awaitClient(ctx, p)
@@ -111,7 +111,7 @@ func TestDiskPressureEndsGracePeriod(t *testing.T) {
 			r, e := newFixture(t), entry("running", tasks{"web": running(0, epoch)})
 			pod := r.pod(combine(deleting(3600), change))
 			r.endPass(pod, e)
-			r.shortages.swap(pod.UID, diskwatch.MessageLowOn+"ephemeral-storage")
+			r.newDiskWatch("client").Evict(pod.UID, diskwatch.MessageLowOn+"ephemeral-storage")
 			if left := r.endPass(pod, e); left != evictionGrace {
 				t.Errorf("the pod has %s left, want %s", left, evictionGrace)
 			}

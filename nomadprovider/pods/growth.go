@@ -83,6 +83,14 @@ func (c *Controller) reservedBy(ctx context.Context, a *api.Allocation) (r podsi
 	return r, nil
 }
 
+// releaseUnusedGrowth stops the job if the pod cannot run in its allocation any more.
+func (c *Controller) releaseUnusedGrowth(ctx context.Context, p *pass.Pass) error {
+	if finished(p.Pod) || !p.Registered || p.Alloc != nil && p.Alloc.ClientTerminalStatus() {
+		return c.releaseGrowth(ctx, p)
+	}
+	return nil
+}
+
 // releaseGrowth stops the job. It is purged with the pod's.
 func (c *Controller) releaseGrowth(ctx context.Context, p *pass.Pass) error {
 	c.growths.forget(p.Pod.UID)

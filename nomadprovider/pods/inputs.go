@@ -3,7 +3,6 @@ package pods
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -11,20 +10,6 @@ import (
 
 // A container gets its image and its environment from the agent; see package inputs. The controller sends them
 // with the pod's files, and keeps them up to date while the container waits for a start.
-
-// allocatable returns [translate.Inputs.Allocatable]. Before the placement, the values are 0, and no container gets
-// them.
-func (c *Controller) allocatable(p *pass.Pass) corev1.ResourceList {
-	id := ""
-	if p.Alloc != nil {
-		id = p.Alloc.NodeID
-	}
-	client, _ := c.Fleet.Client(id)
-	if !p.HasInputs() || client.ID != id {
-		return nil
-	}
-	return fleet.Allocatable(client, &p.Profile)
-}
 
 // awaitImage returns the state of an ephemeral container while the agent prepares its start, and nil afterwards.
 func (c *Controller) awaitImage(p *pass.Pass, name string) *corev1.ContainerStateWaiting {

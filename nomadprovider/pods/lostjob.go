@@ -78,9 +78,9 @@ func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, 
 		}
 	}
 	if p.Pod.DeletionTimestamp != nil {
-		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, c.facts(p)))
+		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
 	}
-	return 0, c.fail(ctx, p, pass.ReasonLost, message)
+	return 0, c.fail(ctx, p, pass.Because(pass.ReasonLost, message))
 }
 
 // stopLost makes the agent of a client stop the containers of a pod, and reports whether they have ended.
@@ -111,7 +111,7 @@ func (c *Controller) awaitLost(ctx context.Context, p *pass.Pass, id, message st
 	client, _ := c.Fleet.Client(id)
 	switch {
 	case client.ID == "" && pass.DeletedByForce(p.Pod): // the operator has followed the next message
-		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, c.facts(p)))
+		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
 	case client.ID == "":
 		message += fmt.Sprintf(". Nomad does not have its client either, where it may still run. If that machine is off "+
 			"for good, run: kubectl delete pod --force -n %s %s", p.Pod.Namespace, p.Pod.Name)

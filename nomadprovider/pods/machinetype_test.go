@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // The job of a VM that the agent holds back is replaced once, also if the client deletes the record first.
@@ -19,14 +20,16 @@ func TestNewJobForMachineType(t *testing.T) {
 	r.behind, r.runs["web-a1"] = true, agentapi.Run{Run: podruns.Run{Sleeper: "1", MachineType: name}}
 	e := entry(api.AllocClientStatusRunning, tasks{"web": running(0, epoch)})
 	for range 2 {
-		if !r.lacksMachineType(r.newPass(pod, e, true)) {
+		p := r.newPass(r.read(pod), e, true)
+		if _, lacks := p.LacksMachineType(); !lacks {
 			t.Fatalf("the job stays, with the records %v", r.runs)
 		}
+		r.must(r.act(ctx, p, pass.Decide(p), nil))
 		clear(r.runs)
 	}
-	r.wantEvent("Normal " + reasonMachineType)
+	r.wantEvent("Normal " + pass.ReasonMachineType)
 	r.wantNoEvent()
-	if e.Job.CreateIndex++; r.lacksMachineType(r.newPass(pod, e, true)) {
+	if e.Job.CreateIndex++; pass.Decide(r.newPass(r.read(pod), e, true)).Step != pass.Run {
 		t.Error("the next job is replaced, too")
 	}
 	result, _, err := r.translate(ctx, r.unregistered(pod))

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -23,15 +22,15 @@ const (
 	messageLogLines = 80   // MaxContainerTerminationMessageLogLines
 )
 
-// readOutputs reads the termination messages that come from the output of containers.
-func (c *Controller) readOutputs(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+// readOutputs adds the termination messages that come from the output of containers to a pass.
+func (c *Controller) readOutputs(ctx context.Context, p *pass.Pass) error {
 	var errs []error
 	for _, k := range p.Containers {
 		if err := c.readOutput(ctx, p, k); err != nil {
 			errs = append(errs, fmt.Errorf("read the termination message of container %q: %w", k.Spec.Name, err))
 		}
 	}
-	return 0, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
 func (c *Controller) readOutput(ctx context.Context, p *pass.Pass, k *podview.Container) (err error) {
@@ -49,8 +48,8 @@ func (c *Controller) readOutput(ctx context.Context, p *pass.Pass, k *podview.Co
 	}
 	if err == nil {
 		output := podview.Output{Started: exit.Started, Text: lastLines([]byte(fromLog + fromQemu))}
-		p.Seen.Outputs = with(p.Seen.Outputs, k.Task, output)
-		c.outputs.swap(p.Pod.UID, p.Seen.Outputs)
+		p.SetOutputs(with(p.Seen.Outputs, k.Task, output))
+		c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Outputs = p.Seen.Outputs })
 	}
 	return err
 }

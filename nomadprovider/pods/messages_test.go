@@ -49,7 +49,7 @@ func TestTerminationMessageLater(t *testing.T) {
 	end := entry("complete", tasks{"web": ended(1, epoch, at)})
 	r.clock.Step(2 * second)
 	r.mustSync(pod, end)
-	r.clock.Step(exitTimeout)
+	r.clock.Step(pass.ExitTimeout)
 	r.mustSync(pod, end)
 	if got := r.read(pod).Status.Phase; got == corev1.PodFailed {
 		t.Error("the end was reported without its message")
@@ -101,10 +101,10 @@ func TestImages(t *testing.T) {
 	run.Start("1", 0, epoch)
 	r.runs["web-a1"] = run
 	e := entry("running", tasks{"web": running(0, epoch)})
-	if delay := r.mustSync(pod, e); delay != imageTimeout || len(r.read(pod).Status.ContainerStatuses) != 0 {
+	if delay := r.mustSync(pod, e); delay != pass.ImageTimeout || len(r.read(pod).Status.ContainerStatuses) != 0 {
 		t.Errorf("requeue after %s, reported %+v", delay, r.read(pod).Status.ContainerStatuses)
 	}
-	r.clock.Step(imageTimeout)
+	r.clock.Step(pass.ImageTimeout)
 	for _, id := range []string{"", "sha256:1", "sha256:2"} {
 		run.Image = id
 		r.runs["web-a1"] = run
@@ -224,7 +224,7 @@ func TestVMEndUnread(t *testing.T) {
 		t.Errorf("reported %+v", got)
 	}
 	r.wantEvent("Warning FailedSync read the termination message")
-	r.clock.Step(agentTimeout)
+	r.clock.Step(pass.AgentTimeout)
 	_, _ = r.sync(t.Context(), r.newPass(r.read(pod), end, true)) // the error stays
 	if got := r.read(pod).Status.ContainerStatuses[0].State.Terminated; got == nil || got.ExitCode != 1 {
 		t.Errorf("state %+v", got)

@@ -1,6 +1,8 @@
 package pods
 
 import (
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
@@ -10,18 +12,33 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-func (c *Controller) newPass(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass.Pass {
-	p := &pass.Pass{
-		Current: pod, Entry: entry, Registered: registered, Alloc: pass.PodAlloc(pod, entry),
-		Profile: c.profile(pod), Admitted: c.admitted(pod, entry.Job), Now: c.Clock.Now(),
+// observe reads all that a pass needs. It writes nothing, so any goroutine may call it.
+func (c *Controller) observe(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass.Pass {
+	p := pass.New(pod, entry, registered, c.admitted(pod, entry.Job), c.profile(pod))
+	p.Now, p.Marks = c.Clock.Now(), c.marks.get(pod.UID)
+	if a := p.Alloc; a != nil { // before the records, so that those of a connected agent are current
+		p.Client = pass.Client{ExpectsAgent: c.expectsAgent(a.NodeID), Connected: c.Fleet.AgentConnected(a.NodeID)}
+		p.Client.ClientInfo, p.Client.Gone = c.Fleet.Client(a.NodeID)
+		if n := c.nodes[pod.Spec.NodeName]; n != nil {
+			p.Client.Address = n.HostIP(a.NodeID)
+		}
 	}
-	p.Pod, p.Driver = p.Admitted.Pod(pod), p.Admitted.Driver
-	if registered {
-		p.Profile = p.Admitted.Node(pod, p.Profile)
+	if names := p.RecordNames(); names != nil {
+		p.SetRecords(c.agents.Runs(p.Alloc.NodeID, names))
+	} else {
+		p.SetRecords(nil, true)
 	}
-	c.observe(p)
-	c.observeSize(p)
 	return p
+}
+
+// remember stores since when a pod waits for the agent. It returns when to look again, or 0.
+func (c *Controller) remember(p *pass.Pass) (requeueAfter time.Duration) {
+	exit := p.ExitPendingSince()
+	unrecorded, left := p.UnrecordedSince()
+	if !exit.Equal(p.Marks.ExitPending) || !unrecorded.Equal(p.Marks.Unrecorded) {
+		c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.ExitPending, m.Unrecorded = exit, unrecorded })
+	}
+	return max(left, 0)
 }
 
 // sentTo returns what the agent has got for the pod's allocation.

@@ -23,12 +23,12 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 		HasNode: func() bool { return slices.ContainsFunc(c.Nodes, func(n Node) bool { return c.represents(n, client) }) },
 		Free:    c.freeDisk, Relieved: c.RequeueWaiting,
 		Evict: func(uid types.UID, message string) {
-			c.shortages.swap(uid, message)
+			c.marks.update(uid, func(m *pass.Marks) { m.Shortage = message })
 			c.enqueue(uid)
 		},
 		Evicted: func(pod *corev1.Pod) bool {
-			return pod.Status.Reason == pass.ReasonEvicted || c.shortages.get(pod.UID) != "" ||
-				c.disruptions.get(pod.UID).Reason == pass.ReasonEvicted
+			m := c.marks.get(pod.UID)
+			return pod.Status.Reason == pass.ReasonEvicted || m.Shortage != "" || m.Disruption.Reason == pass.ReasonEvicted
 		},
 	}
 }
@@ -58,11 +58,11 @@ func (c *Controller) podsOn(client string) (all []diskwatch.Pod) {
 			continue
 		}
 		if a := pass.PodAlloc(pod, entry); a != nil && a.NodeID == client {
-			p := c.newPass(pod, entry, registered)
+			p := c.observe(pod, entry, registered)
 			all = append(all, diskwatch.Pod{
 				Pod: p.Pod, Alloc: a, VM: p.Driver == translate.DriverQemu, Claims: c.objects.Claims(p.Pod),
 				// The agent forgets a container when its allocation's directory is gone.
-				HasFiles: len(c.runsOf(a)) > 0,
+				HasFiles: len(pass.TaskRuns(a, p.Seen.Runs)) > 0,
 				Dirs:     func(v *corev1.PersistentVolumeSpec) []string { return c.claimDirs(pod, v) },
 			})
 		}

@@ -26,13 +26,13 @@ func TestShortageIsADisruption(t *testing.T) {
 		"terminating": func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: epoch.Add(time.Hour)} },
 	} {
 		r := newFixture(t)
-		p := r.newPass(r.pod(change), entry(api.AllocClientStatusRunning, tasks{"web": running(0, epoch)}), true)
+		pod, e := r.pod(change), entry(api.AllocClientStatusRunning, tasks{"web": running(0, epoch)})
 		w := r.newDiskWatch("client")
-		if w.Evicted(p.Pod) {
+		if w.Evicted(pod) {
 			t.Errorf("%s: evicted at the start", name)
 		}
-		w.Evict(p.Pod.UID, "any words")
-		if d := r.disruptionOf(p); !w.Evicted(p.Pod) || d != pass.Because(pass.ReasonEvicted, "any words") {
+		w.Evict(pod.UID, "any words")
+		if d := r.newPass(pod, e, true).Disruption(); !w.Evicted(pod) || d != pass.Because(pass.ReasonEvicted, "any words") {
 			t.Errorf("%s: got %+v", name, d)
 		}
 	}
@@ -42,18 +42,18 @@ func TestShortageIsADisruption(t *testing.T) {
 func TestPlacedDespiteDiskPressure(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*corev1.Pod)
-		want   pass.Disruption
+		want   pass.Cause
 	}{
 		"new":      {nil, pass.Because(pass.ReasonEvicted, pass.MessagePressure)},
-		"running":  {withStatus, pass.Disruption{}},
-		"critical": {func(p *corev1.Pod) { p.Spec.Priority = new(int32(fleet.CriticalPriority)) }, pass.Disruption{}},
+		"running":  {withStatus, pass.Cause{}},
+		"critical": {func(p *corev1.Pod) { p.Spec.Priority = new(int32(fleet.CriticalPriority)) }, pass.Cause{}},
 	} {
 		r := newFixture(t)
 		p := r.newPass(r.pod(c.change), entry(api.AllocClientStatusPending, nil), true)
-		r.registrations.swap(p.Pod.UID, epoch)
+		p.Marks.Registered = epoch
 		r.fullDisk()
 		r.updateSeat(p)
-		if got := r.disruptionOf(p); got != c.want {
+		if got := p.Disruption(); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

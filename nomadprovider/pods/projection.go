@@ -31,7 +31,8 @@ func (c *Controller) markDirty(uid types.UID) {
 //   - The agent needs the files, for example because it has just connected.
 //   - A container waits for a start, and so for the current Services and image.
 func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	p = c.withAddresses(p)
+	defer func(p *pass.Pass) { p.Marks.Image = c.marks.get(p.Pod.UID).Image }(p) // a download may have begun
+	p = p.WithAddresses()
 	target := filesTarget(p)
 	var was projected
 	c.projections.update(p.Pod.UID, func(s *projected) { was = *s; s.dirty = false })
@@ -95,23 +96,6 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Dur
 	refreshAfter = sooner(refreshAfter, next)
 	c.markProjected(p.Pod.UID, items, refreshAfter)
 	return refreshAfter, nil
-}
-
-// withAddresses returns a copy of p for the downward API. Its pod has the current annotations, and the IP addresses of
-// the current allocation. The status in p may still have the addresses of an earlier allocation.
-func (c *Controller) withAddresses(p *pass.Pass) *pass.Pass {
-	out, pod := *p, *p.Current
-	out.Pod = &pod
-	pod.Status.PodIP, pod.Status.HostIP = "", ""
-	if p.Alloc != nil {
-		pod.Status.HostIP = c.addresses(p).HostIP
-		if p.Alloc.NetworkStatus != nil {
-			pod.Status.PodIP = p.Alloc.NetworkStatus.Address
-		} else if p.KnowsAddress() && !p.AgentPod().HostNetwork {
-			pod.Status.PodIP = p.Pod.Status.PodIP
-		}
-	}
-	return &out
 }
 
 // markProjected records that the pod's Nomad Variable is up to date. `items` lists what the Nomad Variable holds, such

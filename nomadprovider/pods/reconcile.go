@@ -50,7 +50,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return strayRetry, c.awaitStrays(ctx, pod, entry, err)
 	}
 	retryClaims, claimsErr := c.claims.Keep(ctx, uid, pod, entry)
-	defer func() { requeueAfter, err = sooner(requeueAfter, retryClaims), errors.Join(err, claimsErr) }()
+	out := outcome{retryClaims, claimsErr}
+	defer func() { requeueAfter, err = sooner(requeueAfter, out.requeueAfter), errors.Join(err, out.err) }()
 	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
 	c.cancelStarts(ctx, entry)
 	c.breakSilence(ctx, uid, pod, entry)
@@ -64,7 +65,11 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 			return 0, err
 		}
 	}
-	p := c.newPass(pod, entry, registered)
+	if pass.LostAllocation(pod, entry) {
+		entry.Allocs = nil // the others are second copies
+	}
+
+	p := c.observe(pod, entry, registered)
 	p.Lost = lost
 	if p.LacksNetwork() {
 		failed := c.jobs.ReadNetwork(ctx, pass.PodAlloc(pod, entry))
@@ -73,124 +78,140 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 			c.enqueue(uid)
 			return 0, nil
 		}
-		defer func() { err = errors.Join(err, failed) }()
-	}
-	if p.Profile.VirtualNode != "" && p.Profile.Client == "" && !registered {
-		c.waitForClients(uid) // no client has this Node, and it could even belong to another kubelet
-		return 0, nil
-	}
-	if pass.LostAllocation(pod, entry) {
-		entry.Allocs = nil
-		return c.endLost(ctx, c.newPass(pod, entry, registered))
-	}
-	if entry.Unplaced != "" {
-		p.Entry.Unplaced += c.Fleet.Explain(pod, entry.Failure, &p.Profile)
-	}
-	if avoidsClient(entry) {
-		p.Entry.Unplaced += "; a client keeps its room for another pod for some seconds"
+		out.add(0, failed)
 	}
 	c.updateSeat(p)
-	if p.Alloc != nil {
-		c.reach(uid, podPlaced)
-	}
-	if len(pod.Spec.EphemeralContainers) > 0 {
-		// If an ephemeral container causes an error, still reconcile the rest of the pod, and return the error at the
-		// end.
-		wait, failed := c.syncEphemeral(ctx, p)
-		defer func() { requeueAfter, err = sooner(requeueAfter, wait), errors.Join(err, failed) }()
-	}
-	if finished(pod) || !registered || p.Alloc != nil && p.Alloc.ClientTerminalStatus() {
-		failed := c.releaseGrowth(ctx, p)
-		defer func() { err = errors.Join(err, failed) }()
-	}
-	if p.Alloc != nil && !finished(pod) {
-		if d := c.disruptionOf(p); d.Reason != "" {
-			return c.disrupt(ctx, p, d)
+	v := pass.Decide(p)
+	if v.Step != pass.AwaitNode && v.Step != pass.EndLost {
+		if p.Alloc != nil {
+			c.reach(uid, podPlaced)
 		}
-		if p.Unconfirmed() {
-			return c.awaitClient(ctx, p)
-		}
+		out.add(c.syncEphemeral(ctx, p))
+		out.add(0, c.releaseUnusedGrowth(ctx, p))
 	}
-	switch {
-	case pod.DeletionTimestamp != nil:
+	out.add(c.act(ctx, p, v, claimsErr))
+	return sooner(v.Within, c.remember(p)), nil
+}
+
+// act takes the step of a verdict. claimsErr is the error of [podclaims.Keeper.Keep] in this pass.
+func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, claimsErr error) (time.Duration, error) {
+	switch v.Step {
+	case pass.AwaitNode:
+		c.waitForClients(p.Pod.UID)
+		return 0, nil
+	case pass.EndLost:
+		return c.endLost(ctx, p)
+	case pass.Disrupt:
+		return c.disrupt(ctx, p, v.Why)
+	case pass.AwaitClient:
+		return c.awaitClient(ctx, p)
+	case pass.Terminate:
 		return c.terminate(ctx, p)
-	case finished(pod):
+	case pass.StopFinished:
 		return 0, c.stopFinished(ctx, p)
-	case !registered:
-		return c.unlessExpired(ctx, p, c.start)
-	case c.lacksMachineType(p) || c.withdrawn(p):
+	case pass.Start:
+		return c.start(ctx, p)
+	case pass.Withdraw:
 		return 0, c.withdraw(ctx, p)
-	case entry.Job.Stopped && len(entry.Allocs) == 0:
-		return 0, c.fail(ctx, p, pass.ReasonLost, "the pod's Nomad job was stopped before Nomad placed it")
+	case pass.Fail:
+		return 0, c.fail(ctx, p, v.Why)
 	}
-	if next, err := c.claims.Sync(ctx, forClaims(p)); next != podclaims.Proceed {
-		if next == podclaims.Withdraw {
-			err = c.withdraw(ctx, p)
-		}
-		c.recordSyncError(pod, cmp.Or(err, claimsErr))
-		if next == podclaims.Later {
-			return filesRetry, err
-		}
-		return 0, err
+	if waits, retryAfter, err := c.awaitClaims(ctx, p, claimsErr); waits {
+		return retryAfter, err
 	}
+	if v.Step == pass.Recreate {
+		return c.recreateJob(ctx, p)
+	}
+	return c.run(ctx, p)
+}
+
+// outcome collects the results of steps that run even if an earlier one has failed.
+type outcome struct {
+	requeueAfter time.Duration
+	err          error
+}
+
+func (o *outcome) add(requeueAfter time.Duration, err error) {
+	o.requeueAfter = sooner(o.requeueAfter, requeueAfter)
+	if err != nil {
+		o.err = errors.Join(o.err, err)
+	}
+}
+
+// awaitClaims reports whether a pod with a job must wait for the reservation of its claims, or needs another job for it.
+func (c *Controller) awaitClaims(
+	ctx context.Context, p *pass.Pass, claimsErr error,
+) (waits bool, retryAfter time.Duration, err error) {
+	next, err := c.claims.Sync(ctx, forClaims(p))
+	switch next {
+	case podclaims.Proceed:
+		return false, 0, nil
+	case podclaims.Withdraw:
+		err = c.withdraw(ctx, p)
+	case podclaims.Later:
+		retryAfter = filesRetry
+	}
+	c.recordSyncError(p.Pod, cmp.Or(err, claimsErr))
+	return true, retryAfter, err
+}
+
+// run reconciles a pod whose job goes on.
+func (c *Controller) run(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	retryDrain := c.drain(ctx, p)
 	if !p.Seen.Reported && !p.Alloc.ClientTerminalStatus() {
-		c.backlog.keep(uid)
+		c.backlog.keep(p.Pod.UID)
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
-	requeueAfter, err = c.sync(ctx, p)
+	requeueAfter, err := c.sync(ctx, p)
 	return sooner(requeueAfter, retryDrain), errors.Join(err, c.withdrawIfRoom(ctx, p))
 }
 
-// sync reconciles a pod that has a Nomad job. It runs all steps even if one fails, and writes the status last, so that
-// no error can hide the state of the containers.
-func (c *Controller) sync(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
-	if p.FailedToStart() {
-		return c.unlessExpired(ctx, p, c.recreateJob)
-	}
+// sync brings a pod up to date. It runs all steps even if one fails, and writes the status last, so that no error can
+// hide the state of the containers.
+func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	c.recordPlacement(p)
-	var errs []error
-	step := func(wait time.Duration, err error) {
-		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
-	}
-	step(c.evaluateAgain(ctx, p))
-	step(c.syncSize(ctx, p))
-	step(0, c.routeAddress(ctx, p))
-	step(c.syncProjection(ctx, p))
-	step(c.reportDone(ctx, p))
-	step(c.repeatInit(ctx, p))
-	step(c.restartReplaced(ctx, p))
-	step(c.readOutputs(ctx, p))
+	var out outcome
+	out.add(c.evaluateAgain(ctx, p))
+	out.add(c.syncSize(ctx, p))
+	out.add(0, c.routeAddress(ctx, p))
+	out.add(c.syncProjection(ctx, p))
+	out.add(c.reportDone(ctx, p))
+	out.add(c.repeatInit(ctx, p))
+	out.add(c.restartReplaced(ctx, p))
+	out.add(0, c.readOutputs(ctx, p))
 
-	_, delay, exitPending := c.statusView(p)
-	step(exitPending, nil)
-	facts := c.facts(p)
+	_, delay, exitPending := p.StatusView()
+	out.add(exitPending, nil)
+	facts := p.Facts()
 	facts.Unplaced = p.Entry.Unplaced
 	status := translate.Status(p.Pod, p.Alloc, facts)
-	left, expired := c.activeDeadline(p, &status)
-	step(left, nil)
-	step(c.sendDeadline(ctx, p, &status), nil)
+	left, expired := p.ActiveDeadline(&status)
+	if expired != p.Marks.Expired {
+		c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Expired = expired })
+	}
+	out.add(left, nil)
+	out.add(c.sendDeadline(ctx, p, &status), nil)
 	if (expired || translate.Finished(p.Pod, &status)) && !p.Entry.Job.Stopped && len(live(p.Entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.
-		step(c.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
+		out.add(c.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
 	}
-	c.recordSyncError(p.Pod, errors.Join(errs...))
+	c.recordSyncError(p.Pod, out.err)
 
 	// Set a final phase only after all allocations have ended, so that no container is still running.
 	over := len(liveAll(p.Entry)) == 0 && exitPending == 0
 	if over && p.Alloc != nil {
 		status = translate.FinalStatus(p.Pod, status, facts)
 	}
-	switch delay = max(delay, c.reportDelay(p), c.imageDelay(p), c.growthDelay(p)); {
+	switch delay = max(delay, c.reportDelay(p), p.ImageDelay(), c.growthDelay(p)); {
 	case over && expired:
-		return 0, c.failExpired(ctx, p)
+		return 0, c.fail(ctx, p, pass.DeadlineExceeded)
 	case delay > 0:
-		step(delay, nil)
+		out.add(delay, nil)
 	default:
-		step(0, c.patchStatus(ctx, p, status))
+		out.add(0, c.patchStatus(ctx, p, status))
 	}
-	return requeueAfter, errors.Join(errs...)
+	return out.requeueAfter, out.err
 }
 
 // recordSyncError records an event for the error of a pass, unless the previous pass had the same error.

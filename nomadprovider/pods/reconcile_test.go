@@ -192,7 +192,7 @@ func TestReplaced(t *testing.T) {
 	e.Allocs = append(e.Allocs, newAlloc("a2", "running", nil))
 	step := func() {
 		p := r.newPass(r.read(pod), e, true)
-		r.must(r.disrupt(ctx, p, r.disruptionOf(p)))
+		r.must(r.disrupt(ctx, p, p.Disruption()))
 	}
 	step()
 	r.wantRequests("DELETE job/" + jobID)

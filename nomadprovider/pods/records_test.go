@@ -127,12 +127,12 @@ func TestStatusFromRecord(t *testing.T) {
 			}
 			for range 2 {
 				p := r.newPass(r.read(pod), e, true)
-				if d := r.disruptionOf(p); d.Reason != "" {
+				if d := p.Disruption(); d.Reason != "" {
 					r.must(r.disrupt(t.Context(), p, d))
 					break
 				}
 				r.mustSync(pod, e)
-				r.clock.Step(exitTimeout)
+				r.clock.Step(pass.ExitTimeout)
 			}
 			if got := summary(r.read(pod)); got != tc.want {
 				t.Errorf("got  %s\nwant %s", got, tc.want)
@@ -184,11 +184,11 @@ func TestExitWithoutAgent(t *testing.T) {
 	r.unreported = true
 	e := entry("complete", tasks{"web": ended(0, epoch, after(5))})
 	r.mustSync(pod, e)
-	r.clock.Step(exitTimeout)
-	if wait := r.mustSync(pod, e); finished(r.read(pod)) || wait != agentTimeout-exitTimeout {
+	r.clock.Step(pass.ExitTimeout)
+	if wait := r.mustSync(pod, e); finished(r.read(pod)) || wait != pass.AgentTimeout-pass.ExitTimeout {
 		t.Errorf("got %s, and the next pass after %s", summary(r.read(pod)), wait)
 	}
-	r.clock.Step(agentTimeout)
+	r.clock.Step(pass.AgentTimeout)
 	r.mustSync(pod, e)
 	if got, want := summary(r.read(pod)), "Succeeded, web #0: Completed 0 web; -"; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
@@ -206,11 +206,11 @@ func TestShutdownAfterLastReport(t *testing.T) {
 			{Type: api.TaskReceived, Time: after(20).UnixNano()}, terminated(0, after(21)),
 		}}})
 		for range 2 {
-			if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.Reason != "" {
+			if d := r.newPass(r.read(pod), e, true).Disruption(); d.Reason != "" {
 				t.Fatalf("got disruption %v before the agent could report", d)
 			}
 			r.mustSync(pod, e)
-			r.clock.Step(exitTimeout)
+			r.clock.Step(pass.ExitTimeout)
 		}
 		if finished(r.read(pod)) {
 			t.Fatalf("got %s without the agent", summary(r.read(pod)))
@@ -218,9 +218,9 @@ func TestShutdownAfterLastReport(t *testing.T) {
 		if agentReturns {
 			r.runs["web-a1"] = withEnd(history(0), func(e *podruns.End) { e.Interrupted = true })
 		} else {
-			r.clock.Step(agentTimeout)
+			r.clock.Step(pass.AgentTimeout)
 		}
-		if d := r.disruptionOf(r.newPass(r.read(pod), e, true)); d.Reason != pass.ReasonInterrupted {
+		if d := r.newPass(r.read(pod), e, true).Disruption(); d.Reason != pass.ReasonInterrupted {
 			t.Errorf("the agent returns: %t: got disruption %v, want %s", agentReturns, d, pass.ReasonInterrupted)
 		}
 	}
@@ -236,7 +236,7 @@ func TestCopyOfFinishedPod(t *testing.T) {
 	e.Allocs[0].DesiredStatus = api.AllocDesiredStatusRun
 	second := &api.Allocation{ID: "a2", DesiredStatus: api.AllocDesiredStatusRun, ClientStatus: "pending"}
 	e.Allocs = append(e.Allocs, second)
-	if d := r.disruptionOf(r.newPass(pod, e, true)); d.Reason != "" {
+	if d := r.newPass(pod, e, true).Disruption(); d.Reason != "" {
 		t.Errorf("got disruption %v", d)
 	}
 	r.cancelStarts(t.Context(), e)

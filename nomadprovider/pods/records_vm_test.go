@@ -8,6 +8,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // A VM with a command succeeds only if the guest has reported exit code 0, also with an agent of an earlier release.
@@ -43,7 +44,7 @@ func TestVMResult(t *testing.T) {
 				})
 				for range 2 {
 					r.mustSync(pod, e)
-					r.clock.Step(agentTimeout)
+					r.clock.Step(pass.AgentTimeout)
 				}
 				if got := summary(r.read(pod)); got != tc.want {
 					t.Errorf("got  %s\nwant %s", got, tc.want)

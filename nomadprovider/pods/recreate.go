@@ -52,7 +52,7 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 			return 0, err
 		}
 	}
-	facts := c.facts(p)
+	facts := p.Facts()
 	facts.Retrying, facts.FailedStarts = true, uint64(r.failures)
 	if err := c.patchStatus(ctx, p, translate.Status(p.Pod, p.Alloc, facts)); err != nil {
 		return 0, err

@@ -33,7 +33,7 @@ func (c *Controller) reject(ctx context.Context, p *pass.Pass, reason, message s
 	if replacedAtOnce(p.Pod) {
 		return c.reportWaiting(ctx, p, reason, pass.Truncate(message, 2000))
 	}
-	return c.fail(ctx, p, reason, message)
+	return c.fail(ctx, p, pass.Because(reason, message))
 }
 
 // rejectPorts rejects a pod whose host port is in use. The pod of a StatefulSet fails after a delay, because
@@ -42,7 +42,7 @@ func (c *Controller) rejectPorts(ctx context.Context, p *pass.Pass) (time.Durati
 	const message = "Pod was rejected: " + messagePorts
 	if controlledBy(p.Pod, "apps/v1", "StatefulSet") && rejection(&p.Pod.Status) == reasonNodePorts &&
 		c.Clock.Since(p.Pod.CreationTimestamp.Time) >= portRetry {
-		return 0, c.fail(ctx, p, reasonNodePorts, message)
+		return 0, c.fail(ctx, p, pass.Because(reasonNodePorts, message))
 	}
 	return portRetry, c.reject(ctx, p, reasonNodePorts, message)
 }

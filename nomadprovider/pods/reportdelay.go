@@ -5,7 +5,6 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // The controller delays the first status update of a new pod. Most pods start within this delay, so they need only one
@@ -26,28 +25,9 @@ func (c *Controller) reportDelay(p *pass.Pass) time.Duration {
 	if c.starting.len() > manyStarts {
 		delay = firstReportDelayLong
 	}
-	if left := c.registrations.get(p.Pod.UID).Add(delay).Sub(c.Clock.Now()); left > 0 && !news {
+	if left := p.Marks.Registered.Add(delay).Sub(c.Clock.Now()); left > 0 && !news {
 		return left
 	}
 	c.starting.forget(p.Pod.UID)
 	return 0
-}
-
-// imageTimeout limits the wait for the image ID of a new container. The last status of a pod waits longer for a busy
-// Docker, because no later one corrects it.
-const imageTimeout, lastImageTimeout = time.Second, 30 * time.Second
-
-// imageDelay returns how long the status update should wait for the agent to report a container's image ID. The reason
-// is that a kubelet always reports a running container with its image ID.
-func (c *Controller) imageDelay(p *pass.Pass) (left time.Duration) {
-	timeout := imageTimeout
-	if len(live(p.Entry)) == 0 {
-		timeout = lastImageTimeout
-	}
-	for _, k := range p.Containers {
-		if p.Driver == translate.DriverDocker && (k.Run.Running() || k.Run.DockerImage != "") && k.Run.Image == "" {
-			left = max(left, k.Run.Started.Add(timeout).Sub(c.Clock.Now()))
-		}
-	}
-	return left
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // The first status is delayed for 2 s, or for 10 s if many pods start. A failure is reported at once.
@@ -16,7 +17,7 @@ func TestNotYet(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)
 	registered := func(uid types.UID) {
-		r.registrations.swap(uid, r.clock.Now())
+		r.marks.update(uid, func(m *pass.Marks) { m.Registered = r.clock.Now() })
 		r.starting.swap(uid, struct{}{})
 	}
 	registered(pod.UID)

@@ -9,10 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // A resize has two steps. The controller allocates the new size when Nomad has reserved enough; see growth.go. The size
@@ -20,38 +18,6 @@ import (
 
 // The kubelet's reasons of events. The others are "Resize" followed by the reason of a condition.
 const reasonResizeStarted, reasonResizeCompleted = "ResizeStarted", "ResizeCompleted"
-
-// allocatedSize is the latest size for which the job with a CreateIndex had room.
-type allocatedSize struct {
-	size podsize.Size
-	job  uint64
-}
-
-// observeSize sets p.Resize. A new leader begins with the size that the containers have.
-func (c *Controller) observeSize(p *pass.Pass) {
-	r := &p.Resize
-	if !p.Registered && translate.AllocID(&p.Pod.Status) == "" {
-		r.Allocated, r.Actual = podsize.Of(p.Pod), podsize.Of(p.Pod) // the job will have this size
-		return
-	}
-	r.Actual = p.Admitted.Size(p.Pod)
-	own := p.Containers[:min(len(p.Containers), len(r.Actual))]
-	for i, k := range own {
-		if k.State == podview.Running && !k.Run.Size.IsZero() {
-			r.Actual[i], r.Error = k.Run.Size.Amounts, cmp.Or(r.Error, k.Run.ResizeError)
-		}
-	}
-	if last := c.sizes.get(p.Pod.UID); last.size != nil && last.job == p.Entry.Job.CreateIndex {
-		r.Allocated = last.size
-	} else {
-		r.Allocated = slices.Clone(r.Actual)
-	}
-	for i := range r.Actual {
-		if i >= len(own) || own[i].State == podview.Waiting || own[i].State == podview.Ended {
-			r.Actual[i] = r.Allocated[i]
-		}
-	}
-}
 
 // syncSize allocates the size in the pod's spec if there is room, and keeps Nomad's reservation as large as needed.
 func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
@@ -61,11 +27,15 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 		r.Deferred, r.Pending = r.Pending == "", cmp.Or(r.Pending, "the pod does not run on a Nomad client")
 		return 0, nil
 	}
+	allocate := func(size podsize.Size) pass.AllocatedSize {
+		allocated := pass.AllocatedSize{Size: size, Job: p.Entry.Job.CreateIndex}
+		return c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Size = allocated }).Size
+	}
 	needed, changed := p.GrowthFor(r.Allocated).Max(p.GrowthFor(r.Actual)), !slices.Equal(wanted, r.Allocated)
 	if changed {
-		c.sizes.swap(p.Pod.UID, allocatedSize{r.Allocated, p.Entry.Job.CreateIndex})
+		allocate(r.Allocated)
 		c.waitForClients(p.Pod.UID)
-		if r.Pending = c.infeasible(p); r.Pending == "" {
+		if r.Pending = p.Infeasible(); r.Pending == "" {
 			r.Deferred, r.Pending = true, c.Fleet.RefusesResize(p.Pod, &p.Profile)
 		}
 		if r.Pending == "" {
@@ -86,32 +56,13 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 			more.MHz, more.MB, p.Alloc.NodeName)
 	}
 	if r.Pending == "" {
-		c.sizes.swap(p.Pod.UID, allocatedSize{wanted, p.Entry.Job.CreateIndex})
-		c.observeSize(p)
+		p.SetSize(allocate(wanted))
 		c.markDirty(p.Pod.UID)
 		if len(p.Profile.Limits) > 0 {
 			c.RequeueWaiting()
 		}
 	}
 	return requeueAfter, err
-}
-
-// infeasible returns why the pod can never have the size of its spec, or "".
-func (c *Controller) infeasible(p *pass.Pass) string {
-	if why := p.Admitted.FixedSize(p.Pod); why != "" {
-		return why
-	}
-	unsized := func(k *podview.Container) bool { return k.Run.Running() && k.Run.Size.IsZero() }
-	if c.oldAgent(p) || p.Containers.Any(unsized) {
-		return "the pod was started by a Nomad client of an earlier release: upgrade it, and create a new pod"
-	}
-	client, _ := c.Fleet.Client(p.Alloc.NodeID)
-	all := podsize.Reservation{MHz: client.MHz - client.ReservedMHz, MB: client.MemoryMB - client.ReservedMemoryMB}
-	if need := translate.Reservation(p.Pod, p.Profile); client.ID != "" && !all.Covers(need) {
-		return fmt.Sprintf("Node didn't have enough capacity: the pod needs %d MHz and %d MiB, and Nomad client %s has "+
-			"%d MHz and %d MiB", need.MHz, need.MB, client.Name, all.MHz, all.MB)
-	}
-	return ""
 }
 
 // resizeEvents returns the events for a change of the conditions of a resize.

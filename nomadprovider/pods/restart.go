@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
@@ -18,21 +17,6 @@ import (
 
 // restartPatience is how long a pass waits for Nomad's answer to a restart.
 const restartPatience = 5 * time.Second
-
-// oldAgent reports whether the agent of a placed pod is known to be from a release that restarts nothing in place.
-func (c *Controller) oldAgent(p *pass.Pass) bool {
-	client, _ := c.Fleet.Client(p.Alloc.NodeID)
-	return agentversion.Parse(client.Agent).Lacks(agentversion.RestartInPlace)
-}
-
-// repeatOf is [podview.View.Repeat] for a pod that goes on.
-func (c *Controller) repeatOf(p *pass.Pass) (podview.Repeat, *podview.Container) {
-	state, first := p.Containers.Repeat()
-	if state == podview.RepeatNone || p.Entry.Job.Stopped || p.Alloc.ClientTerminalStatus() || c.oldAgent(p) {
-		return podview.RepeatNone, nil
-	}
-	return state, first
-}
 
 // repeatRequest is the latest request of [Controller.repeatInit].
 type repeatRequest struct {
@@ -43,8 +27,8 @@ type repeatRequest struct {
 
 // repeatInit makes Nomad run the init containers again in a new sandbox.
 func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
-	state, first := c.repeatOf(p)
-	if state == podview.RepeatNone || !c.Fleet.AgentConnected(p.Alloc.NodeID) {
+	state, first := p.Repeat()
+	if state == podview.RepeatNone || !p.Client.Connected {
 		return 0, nil
 	}
 	pause := 2 * restartPatience
@@ -66,11 +50,6 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 		c.repeats.swap(p.Pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
 	}
 	return pause, err
-}
-
-// followsImages reports whether a changed image restarts a container of the pod.
-func (c *Controller) followsImages(p *pass.Pass) bool {
-	return p.HasInputs() && p.Alloc != nil && !c.oldAgent(p)
 }
 
 // restartReplaced sends the stop signal through Nomad to the containers for which the agent asks.

@@ -44,7 +44,7 @@ func TestRepeatInit(t *testing.T) {
 
 	run.Rule.Once = true
 	r.runs["init-a1"] = run
-	if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.Reason != pass.ReasonNetworkLost {
+	if d := r.newPass(pod, entry("running", states), true).Disruption(); d.Reason != pass.ReasonNetworkLost {
 		t.Errorf("got %+v for an init container that must not run again", d)
 	}
 }
@@ -69,14 +69,14 @@ func TestLostKernelAwaitsExits(t *testing.T) {
 	states := tasks{"init": ended(0, epoch, epoch), "side": running(0, epoch), "web": running(0, epoch)}
 	want := func(when, reason string) {
 		t.Helper()
-		if d := r.disruptionOf(r.newPass(pod, entry("running", states), true)); d.Reason != reason {
+		if d := r.newPass(pod, entry("running", states), true).Disruption(); d.Reason != reason {
 			t.Errorf("%s: got %+v, want the reason %q", when, d, reason)
 		}
 	}
 	want("before the exit", "")
 	states["side"] = crashed(137, 1, epoch, epoch.Add(second))
 	want("with only Nomad's exit", "")
-	r.clock.Step(agentTimeout)
+	r.clock.Step(pass.AgentTimeout)
 	want("with a silent agent", pass.ReasonNetworkLost)
 	side.End("", epoch.Add(second))
 	side.Last().OOMKilled = true

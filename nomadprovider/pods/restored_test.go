@@ -220,10 +220,10 @@ func TestPodWithoutRecordsEnds(t *testing.T) {
 		r.setFleet(fleet.New(&oneClient{status: api.NodeStatusReady}, func(string) bool { return c.connected }, r.clock))
 		pod, e := r.pod(withStatus), entry("running", tasks{"web": running(0, epoch)})
 		for _, want := range []bool{false, c.ends} {
-			if d := r.disruptionOf(r.newPass(pod, e, true)); (d.Reason == pass.ReasonAllocLost) != want {
+			if d := r.newPass(pod, e, true).Disruption(); (d.Reason == pass.ReasonAllocLost) != want {
 				t.Errorf("%s, after %s: got %+v", name, r.clock.Since(epoch), d)
 			}
-			r.clock.Step(recordPatience)
+			r.clock.Step(pass.RecordPatience)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func (c *Controller) awaitRoom(ctx context.Context, p *pass.Pass, why string) (t
 	c.waitForClients(p.Pod.UID)
 	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonUnplaced,
 		"No Nomad client can run the pod: "+why)
-	facts := c.facts(p)
+	facts := p.Facts()
 	facts.Unplaced = why // starts the placementTimeout of a burst pod
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: why}
 	// Try again later, too, because a pod may have left since the pods were counted.

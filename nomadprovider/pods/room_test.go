@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -21,7 +22,7 @@ func TestNewLeaderFinishesWithdrawal(t *testing.T) {
 			p.Status.Conditions = []corev1.PodCondition{{Type: translate.ConditionPlaced, Status: corev1.ConditionFalse}}
 		})
 		if !newLeader {
-			r.registrations.swap(pod.UID, epoch)
+			r.marks.update(pod.UID, func(m *pass.Marks) { m.Registered = epoch })
 		}
 		j := podJob()
 		j.Stopped, j.Admission = true, dockerRecord

@@ -5,24 +5,32 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// updateSeat tells the Fleet which client the pod uses, and sets p.Surplus and p.Pressured.
+// updateSeat tells the Fleet which client the pod uses. It sets p.Surplus and p.Pressured, and adds to Nomad's reason
+// for an unplaced job what only we know.
 func (c *Controller) updateSeat(p *pass.Pass) {
+	if p.Entry.Unplaced != "" {
+		p.Entry.Unplaced += c.Fleet.Explain(p.Current, p.Entry.Failure, &p.Profile)
+	}
+	if avoidsClient(p.Entry) {
+		p.Entry.Unplaced += "; a client keeps its room for another pod for some seconds"
+	}
 	switch {
+	case p.Alloc == nil && pass.LostAllocation(p.Pod, p.Entry): // its containers may still run
 	case finished(p.Pod), p.Alloc != nil && p.Alloc.ClientTerminalStatus(), p.Alloc == nil && p.Entry.Unplaced != "":
 		c.releaseSeat(p.Pod.UID)
 	case p.Alloc != nil:
 		// Reject only a new pod. A client can have more pods from before the limit was lowered.
-		isNew := translate.AllocID(&p.Pod.Status) == "" && !c.registrations.get(p.Pod.UID).IsZero()
+		isNew := translate.AllocID(&p.Pod.Status) == "" && !p.Marks.Registered.IsZero()
 		p.Surplus = !c.Fleet.Placed(p.Resize.Allocated.Pod(p.Pod), p.Alloc.NodeID, &p.Profile) && isNew
 		p.Pressured = isNew && c.Fleet.HasDiskPressure(p.Alloc.NodeID) && !fleet.Critical(p.Pod)
 	}
@@ -40,20 +48,9 @@ func (c *Controller) countSeats(uids []types.UID) {
 		if pod := c.pod(uid); pod != nil {
 			entry, registered := c.jobs.Get(uid)
 			// The pod's first pass has the same panic, and reports it.
-			_ = panics.Catch(func() error { c.updateSeat(c.newPass(pod, entry, registered)); return nil })
+			_ = panics.Catch(func() error { c.updateSeat(c.observe(pod, entry, registered)); return nil })
 		}
 	}
-}
-
-// withdrawn reports whether [Controller.withdraw] has begun to remove the job. If Nomad has placed the job meanwhile,
-// it can be replaced only if it cannot have started without the pod's files.
-func (c *Controller) withdrawn(p *pass.Pass) bool {
-	if p.Entry.Job.Stopped && len(p.Entry.Allocs) == 0 && room.IsStuck(p.Pod) && c.registrations.get(p.Pod.UID).IsZero() {
-		return true // an earlier leader may have begun
-	}
-	last := c.withdrawals.get(p.Pod.UID)
-	return last != 0 && p.Entry.Job.CreateIndex <= last &&
-		(p.Alloc == nil || !p.MayHaveRun() || p.Driver == translate.DriverMock) // a mock runs nothing
 }
 
 // withdrawIfRoom purges an unplaced job that avoids the wrong clients, or whose pod was resized. A job never
@@ -73,7 +70,11 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 // withdraw takes the next step to remove a job in which nothing has started. Nomad's events requeue the pod.
 func (c *Controller) withdraw(ctx context.Context, p *pass.Pass) error {
 	job := p.Entry.Job
-	c.withdrawals.swap(p.Pod.UID, job.CreateIndex)
+	if m, lacks := p.LacksMachineType(); lacks && m != p.Marks.MachineType {
+		c.marks.update(p.Pod.UID, func(marks *pass.Marks) { marks.MachineType = m })
+		c.Recorder.Event(p.Pod, corev1.EventTypeNormal, m.Why.Reason, m.Why.Message)
+	}
+	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
 	placed, err := c.stopUnplaced(ctx, job)
 	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
 		return err // two jobs must never run for one pod

@@ -40,8 +40,8 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 		return c.rejectPorts(ctx, p)
 	}
 	if name := string(c.beyondCapacity(p)); name != "" {
-		return 0, c.fail(ctx, p, "OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+name+
-			": lower the requests, or remove spec.nodeName")
+		return 0, c.fail(ctx, p, pass.Because("OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+
+			name+": lower the requests, or remove spec.nodeName"))
 	}
 	if err := c.objects.Admit(c.runCtx, p.Pod); err != nil {
 		c.once.FailedMount(p.Pod, err.Error())
@@ -84,7 +84,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 		c.enqueue(p.Pod.UID)
 		return 0, nil
 	}
-	c.registrations.swap(p.Pod.UID, c.Clock.Now())
+	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Registered = c.Clock.Now() })
 	c.starting.swap(p.Pod.UID, struct{}{})
 	created, err := c.register(ctx, p.Pod.UID, namespace, result.Job)
 	if !created {
@@ -162,7 +162,7 @@ func (c *Controller) translate(ctx context.Context, p *pass.Pass) (result *trans
 	if err != nil || !ready {
 		return nil, ready, err
 	}
-	c.machineTypes.get(p.Pod.UID).apply(p.Pod, &in)
+	p.Marks.MachineType.Apply(p.Pod, &in)
 	if result, err = admission.Admit(p.Pod, in); err == nil && result.Files != nil {
 		// Upkeep reports the other errors.
 		if _, _, excess := c.writer.Fit(ctx, p.Pod, result.Files); errors.As(excess, new(*limits.Error)) {
@@ -178,8 +178,8 @@ func (c *Controller) inputs(p *pass.Pass) (in translate.Inputs, ready bool, err 
 	if !c.objects.Watch(c.runCtx, p.Pod) {
 		return in, false, nil
 	}
-	in = translate.Inputs{Cluster: c.Cluster, Node: p.Profile, Layout: p.Layout(), Allocatable: c.allocatable(p)}
-	in.NewImages, in.TrustBundles, in.Size = c.followsImages(p), c.objects.TrustBundles(p.Pod), p.Resize.Allocated
+	in = translate.Inputs{Cluster: c.Cluster, Node: p.Profile, Layout: p.Layout(), Allocatable: p.Allocatable()}
+	in.NewImages, in.TrustBundles, in.Size = p.FollowsImages(), c.objects.TrustBundles(p.Pod), p.Resize.Allocated
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.Pod.UID)
 	if in.Claims = c.objects.Claims(p.Pod); len(in.Claims) > 0 {
 		c.waitForClients(p.Pod.UID) // call this before HostVolume, so that no client change is missed
@@ -227,7 +227,7 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass.Pass, err err
 
 // reportWaiting writes into the pod's status why the pod has no job yet.
 func (c *Controller) reportWaiting(ctx context.Context, p *pass.Pass, reason, message string) error {
-	facts := c.facts(p)
+	facts := p.Facts()
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
 	return c.patchStatus(ctx, p, translate.Status(p.Pod, nil, facts))
 }

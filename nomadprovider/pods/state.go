@@ -3,12 +3,10 @@ package pods
 import (
 	"maps"
 	"sync"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
@@ -65,35 +63,26 @@ func with[V any](m map[string]V, key string, value V) map[string]V {
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	admissions    perPod[jobRecord]                 // admitted.go
-	annotated     perPod[map[string]string]         // admitted.go: the annotations that it has seen
-	registrations perPod[time.Time]                 // start.go: when this process began to register the job
-	starting      perPod[struct{}]                  // start.go: the pods whose first status is delayed
-	invalidJobs   perPod[bool]                      // reject.go
-	avoided       perPod[*[]string]                 // room.go: the clients that the job avoids
-	withdrawals   perPod[uint64]                    // seats.go: the CreateIndex of a job that never ran
-	machineTypes  perPod[machineType]               // machinetype.go
-	evaluations   perPod[evaluation]                // unplaced.go, start.go
-	retries       perPod[map[string]retry]          // recreate.go: by job ID
-	projections   perPod[projected]                 // projection.go
-	files         perPod[files]                     // files.go
-	repeats       perPod[repeatRequest]             // restart.go
-	replaced      perPod[map[string]string]         // restart.go: by task, the Docker ID that Nomad was asked to stop
-	sizes         perPod[allocatedSize]             // resize.go
-	growths       perPod[growthJob]                 // growth.go
-	outputs       perPod[map[string]podview.Output] // messages.go: by task
-	pendingExits  perPod[time.Time]                 // view.go: since when the details of an exit are missing
-	expired       perPod[bool]                      // deadline.go: activeDeadlineSeconds is exceeded
-	shortages     perPod[string]                    // pressure.go: the message for the pod's eviction
-	disruptions   perPod[pass.Disruption]           // disruption.go: it can be newer than the cached status
-	lostJobs      perPod[lostJob]                   // lostjob.go
-	unrecorded    perPod[time.Time]                 // vanished.go: since when the agent has no record
-	silences      perPod[silence]                   // silent.go
-	endings       perPod[ending]                    // grace.go
-	statuses      perPod[*corev1.PodStatus]         // status.go: it can be newer than the cached status
-	counts        perPod[counted]                   // metrics.go
-	timelines     perPod[timeline]                  // timeline.go
-	deletions     perPod[deletion]                  // delete.go
+	marks       perPod[pass.Marks]
+	admissions  perPod[jobRecord]         // admitted.go
+	annotated   perPod[map[string]string] // admitted.go: the annotations that it has seen
+	starting    perPod[struct{}]          // start.go: the pods whose first status is delayed
+	invalidJobs perPod[bool]              // reject.go
+	avoided     perPod[*[]string]         // room.go: the clients that the job avoids
+	evaluations perPod[evaluation]        // unplaced.go, start.go
+	retries     perPod[map[string]retry]  // recreate.go: by job ID
+	projections perPod[projected]         // projection.go
+	files       perPod[files]             // files.go
+	repeats     perPod[repeatRequest]     // restart.go
+	replaced    perPod[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
+	growths     perPod[growthJob]         // growth.go
+	lostJobs    perPod[lostJob]           // lostjob.go
+	silences    perPod[silence]           // silent.go
+	endings     perPod[ending]            // grace.go
+	statuses    perPod[*corev1.PodStatus] // status.go: it can be newer than the cached status
+	counts      perPod[counted]           // metrics.go
+	timelines   perPod[timeline]          // timeline.go
+	deletions   perPod[deletion]          // delete.go
 }
 
 // forget deletes everything that the controller knows of a pod, unless the pod still holds claims.
@@ -107,10 +96,10 @@ func (c *Controller) forget(uid types.UID) {
 	}
 	c.claims.Forget(uid)
 	for _, step := range []interface{ forget(types.UID) }{
-		&c.evaluations, &c.repeats, &c.replaced, &c.sizes, &c.growths, &c.admissions, &c.annotated, &c.registrations,
-		&c.starting, &c.avoided, &c.withdrawals, &c.retries, &c.projections, &c.files, &c.outputs, &c.pendingExits,
-		&c.expired, &c.shortages, &c.disruptions, &c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
-		&c.invalidJobs, &c.lostJobs, &c.unrecorded, &c.silences, &c.machineTypes, c.probes,
+		&c.marks, &c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.admissions, &c.annotated,
+		&c.starting, &c.avoided, &c.retries, &c.projections, &c.files,
+		&c.endings, &c.statuses, &c.counts, &c.timelines, &c.deletions,
+		&c.invalidJobs, &c.lostJobs, &c.silences, c.probes,
 	} {
 		step.forget(uid)
 	}

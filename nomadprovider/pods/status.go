@@ -19,29 +19,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// facts collects the data that [translate.Status] needs besides the pod and the allocation.
-func (c *Controller) facts(p *pass.Pass) translate.Facts {
-	view, _, _ := c.statusView(p)
-	f := view.Facts()
-	f.Now, f.Ephemeral, f.Held = c.Clock.Now(), p.Ephemeral, map[string]*corev1.ContainerStateWaiting{}
-	f.Resize = p.Resize
-	for _, k := range view {
-		f.Held[k.Task] = pass.Held(k.Run.NextStart)
-	}
-	if p.Alloc != nil {
-		f.Addresses, f.Waiting = c.addresses(p), c.files.get(p.Pod.UID).image.waiting
-	}
-	return f
-}
-
-func (c *Controller) addresses(p *pass.Pass) translate.Addresses {
-	a := translate.Addresses{HostNetwork: p.Profile.Network == translate.NetworkHost}
-	if n := c.nodes[p.Pod.Spec.NodeName]; n != nil {
-		a.HostIP = n.HostIP(p.Alloc.NodeID)
-	}
-	return a
-}
-
 // dropNewFields removes the fields of a status that the API server does not know. The server would drop them, and each
 // pass would then patch the status again.
 func (c *Controller) dropNewFields(s *corev1.PodStatus) {
@@ -135,11 +112,12 @@ func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[strin
 }
 
 // fail sets the pod's phase to Failed, which is final.
-func (c *Controller) fail(ctx context.Context, p *pass.Pass, reason, message string) error {
+func (c *Controller) fail(ctx context.Context, p *pass.Pass, why pass.Cause) error {
 	pod := *p.Pod
-	if reason == pass.ReasonLost { // a disruption, even if no container is left to stop
-		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reason, message)
-		pod.Status = translate.DisruptedStatus(p.Pod, reason, message, p.Now)
+	if why.Reason == pass.ReasonLost { // a disruption, even if no container is left to stop
+		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, why.Reason, why.Message)
+		pod.Status = translate.DisruptedStatus(p.Pod, why.Reason, why.Message, p.Now)
 	}
-	return c.patchStatus(ctx, p, translate.FailedStatus(&pod, p.Alloc, reason, pass.Truncate(message, 2000), c.facts(p)))
+	message := pass.Truncate(why.Message, 2000)
+	return c.patchStatus(ctx, p, translate.FailedStatus(&pod, p.Alloc, why.Reason, message, p.Facts()))
 }

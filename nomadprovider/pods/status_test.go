@@ -122,7 +122,7 @@ func TestReportTrouble(t *testing.T) {
 			return true, nil, c.err
 		})
 		p := r.unregistered(pod)
-		err := r.patchStatus(ctx, p, translate.Status(pod, nil, r.facts(p)))
+		err := r.patchStatus(ctx, p, translate.Status(pod, nil, p.Facts()))
 		if (err != nil) != c.fails {
 			t.Errorf("%v: error %v", c.err, err)
 		}

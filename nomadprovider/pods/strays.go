@@ -65,5 +65,5 @@ func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry all
 		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: reasonFailedSync, Message: why.Error(),
 		LastTransitionTime: metav1.NewTime(c.Clock.Now()), ObservedGeneration: pod.Generation,
 	}
-	return c.patchStatus(ctx, c.newPass(pod, entry, true), *status)
+	return c.patchStatus(ctx, c.observe(pod, entry, true), *status)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 var errNoDocker, errNoAgent = errors.New("cannot connect to Docker"), errors.New("the agent is unreachable")
@@ -99,7 +100,7 @@ func TestStrayWhileAgentReconnects(t *testing.T) {
 	}
 	r.agentError = errNoAgent
 	step()
-	r.clock.Step(agentTimeout)
+	r.clock.Step(pass.AgentTimeout)
 	step()
 	connected, r.agentError, r.sent = true, nil, nil
 	if step(); !r.killedStray() {
@@ -124,7 +125,7 @@ func TestPodWithStrayIsNotReady(t *testing.T) {
 	r.agentError = errNoDocker
 	for range 3 {
 		r.must(r.reconcile(ctx, r.read(pod).UID))
-		r.clock.Step(agentTimeout)
+		r.clock.Step(pass.AgentTimeout)
 	}
 	if slices.Contains(r.read(pod).Status.Conditions, ready) {
 		t.Errorf("the pod is still ready, after %d patches of its status", len(r.patches()))

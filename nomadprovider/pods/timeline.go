@@ -86,7 +86,7 @@ func (c *Controller) endTimeline(p *pass.Pass, status *corev1.PodStatus) {
 	}
 	// Estimate when the images were ready: the time when the pull began, plus the pull's duration.
 	pullBegan := t.at[podPlaced]
-	if registered := c.registrations.get(p.Pod.UID); registered.After(pullBegan) {
+	if registered := p.Marks.Registered; registered.After(pullBegan) {
 		pullBegan = registered // the controller has replaced the pod's job, for example after a failed pull
 	}
 	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(p.Containers.PullTime(!p.HasInputs()))))

@@ -111,7 +111,7 @@ func (c *Controller) lacksVerdict(p *pass.Pass) bool {
 		return false
 	}
 	_, outdated := sharing{c}.compare(p.Pod, p.Entry)
-	return outdated || c.withdrawals.get(p.Pod.UID) != 0
+	return outdated || p.Marks.Withdrawn != 0
 }
 
 // unplacedJobs returns the jobs of a pod and of its ephemeral containers for which Nomad has found no client.

@@ -74,7 +74,7 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass.Pass) (time.Durati
 
 // evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
 func (c *Controller) evictWhenDue(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	client, _ := c.Fleet.Client(p.Alloc.NodeID)
+	client := p.Client.ClientInfo
 	if wait, due := c.evictionDue(p, client); !due {
 		return wait, nil
 	}

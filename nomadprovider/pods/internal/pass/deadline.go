@@ -1,6 +1,7 @@
 package pass
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -18,16 +19,16 @@ func DeadlineOf(pod *corev1.Pod, s *corev1.PodStatus) time.Time {
 	return s.StartTime.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
 }
 
-// Expiry returns the pod's deadline by the clock of its client, or zero if the agent has not reported it.
-func (p *Pass) Expiry() (at time.Time) {
+// expiry returns the pod's deadline by the clock of its client, or zero if the agent has not reported it.
+func (p *Pass) expiry() (at time.Time) {
 	for _, k := range p.Containers {
 		at = podtime.Earlier(at, k.Run.Expiry)
 	}
 	return at.Truncate(time.Second) // like the times in a status
 }
 
-// LastEnd returns the time of the most recent container exit, or zero if there is none. It ignores sidecars.
-func LastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
+// lastEnd returns the time of the most recent container exit, or zero if there is none. It ignores sidecars.
+func lastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 	for _, st := range slices.Concat(s.InitContainerStatuses, s.ContainerStatuses) {
 		sidecar := slices.ContainsFunc(pod.Spec.InitContainers, func(ct corev1.Container) bool {
 			return ct.Name == st.Name && translate.Sidecar(&ct)
@@ -37,4 +38,23 @@ func LastEnd(pod *corev1.Pod, s *corev1.PodStatus) (end time.Time) {
 		}
 	}
 	return end
+}
+
+// DeadlineExceeded is why a pod fails after its activeDeadlineSeconds.
+var DeadlineExceeded = Because("DeadlineExceeded", "Pod was active on the node longer than the specified deadline")
+
+// ActiveDeadline returns the time until the pod's activeDeadlineSeconds expires (0 if there is no limit), and whether
+// it has expired. A pod that has ended before its deadline never expires.
+func (p *Pass) ActiveDeadline(s *corev1.PodStatus) (left time.Duration, expired bool) {
+	deadline := DeadlineOf(p.Pod, s)
+	if deadline.IsZero() {
+		return 0, false
+	}
+	ended := p.Alloc != nil && p.Alloc.ClientTerminalStatus() || translate.Finished(p.Pod, s)
+	if end := lastEnd(p.Pod, s); ended && !p.Marks.Expired && !end.IsZero() {
+		// The end is by the client's clock.
+		return 0, !p.Now.Before(deadline) && !end.Before(cmp.Or(p.expiry(), deadline))
+	}
+	left = deadline.Sub(p.Now)
+	return max(left, 0), left <= 0
 }

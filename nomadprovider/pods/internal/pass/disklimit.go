@@ -16,9 +16,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// ExceededDiskLimit says which limit of disk space a pod exceeds, in the kubelet's words. It returns "" if there is
+// exceededDiskLimit says which limit of disk space a pod exceeds, in the kubelet's words. It returns "" if there is
 // none. runs has the agent's reports, by task. A directory that cannot be measured is above each limit that covers it.
-func ExceededDiskLimit(pod *corev1.Pod, runs map[string]agentapi.Run) string {
+func exceededDiskLimit(pod *corev1.Pod, runs map[string]agentapi.Run) string {
 	if fleet.Critical(pod) {
 		return ""
 	}

@@ -38,7 +38,7 @@ func TestExceededDiskLimit(t *testing.T) {
 			Volumes:    []corev1.Volume{volume("small", "50"), volume("free", "0")}, Priority: &c.priority,
 		}}
 		emptyDirs := map[string]int64{"small": c.small, "free": c.free}
-		got := ExceededDiskLimit(pod, map[string]agentapi.Run{
+		got := exceededDiskLimit(pod, map[string]agentapi.Run{
 			translate.TaskName("a"): {Disk: &agentapi.DiskUsage{Own: c.a, EmptyDirs: emptyDirs}},
 			translate.TaskName("b"): {Disk: &agentapi.DiskUsage{Own: c.b, EmptyDirs: emptyDirs}},
 		})

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
@@ -17,7 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// Pass is the input of one reconcile pass: a snapshot of a pod and its Nomad job.
+// Pass is a snapshot of a pod, its Nomad job and its client. [New] and [Pass.SetRecords] make it.
 type Pass struct {
 	Pod *corev1.Pod
 	Now time.Time
@@ -27,7 +28,7 @@ type Pass struct {
 	Registered bool
 	// Alloc is the pod's allocation, or nil if there is none.
 	Alloc *api.Allocation
-	// Admitted is what the pod was admitted with. If the pod has a job, pod and profile agree with it.
+	// Admitted is what the pod was admitted with. If the pod has a job, Pod and Profile agree with it.
 	Admitted admission.Record
 	// Current is the pod with its current annotations.
 	Current *corev1.Pod
@@ -35,21 +36,60 @@ type Pass struct {
 	Profile translate.NodeProfile
 	// Driver is the Nomad task driver of the pod's containers.
 	Driver string
-	// Containers is the view of the containers, and seen its input.
+	// Containers is the view of the containers, and Seen its input.
 	Containers podview.View
 	Seen       podview.Input
-	// Ephemeral is the result of [Controller.syncEphemeral].
-	Ephemeral map[string]translate.EphemeralFacts
-	// Resize has the sizes of the containers; see resize.go.
-	Resize podsize.State
-	// Disrupted is true if the pod must end; see disruption.go.
-	Disrupted bool
-	// Lost is true if Nomad has given up an allocation of the pod. Its containers may still run; see unreachable.go.
+	Client     Client
+	Marks      Marks
+	// Lost is true if Nomad has given up an allocation of the pod. Its containers may still run.
 	Lost bool
 	// Surplus is true if Nomad has placed the new pod on a client that is full.
 	Surplus bool
 	// Pressured is true if Nomad has placed the new pod on a client that has disk pressure.
 	Pressured bool
+
+	// The steps add their results for the pod's status here. No verdict depends on them.
+
+	Ephemeral map[string]translate.EphemeralFacts
+	Resize    podsize.State
+	// Disrupted is true while a step ends the pod for a disruption.
+	Disrupted bool
+}
+
+// Client is the Nomad client of a pod's allocation. It is zero if there is no allocation.
+type Client struct {
+	nomadclients.ClientInfo
+	// Gone is true if Nomad certainly does not have the client any more.
+	Gone bool
+	// ExpectsAgent is true if the client has an agent as far as Nomad knows, even if it is unreachable.
+	ExpectsAgent bool
+	// Connected is true if the agent's records are current.
+	Connected bool
+	// Address is the one for the pod's status.
+	Address string
+}
+
+// Marks is what a leader remembers of a pod's earlier passes. A new leader has none. It then repeats some work or
+// waits longer, but fails no pod for that.
+type Marks struct {
+	// Registered is when this leader began to register the job.
+	Registered time.Time
+	// Disruption can be newer than the cached status.
+	Disruption Cause
+	// Shortage is the message for the pod's eviction from a full disk.
+	Shortage string
+	// Withdrawn is the CreateIndex of the last job that was withdrawn.
+	Withdrawn   uint64
+	MachineType MachineType
+	// Expired is true if activeDeadlineSeconds is exceeded.
+	Expired bool
+	// ExitPending is since when the details of an exit are missing, and Unrecorded since when the agent has no record.
+	ExitPending, Unrecorded time.Time
+	// Outputs has the termination messages that were read, by task. The map never changes.
+	Outputs map[string]podview.Output
+	Size    AllocatedSize
+	// Image is the state of a VM whose disk image is not complete.
+	Image *corev1.ContainerStateWaiting
 }
 
 // PodAlloc returns the allocation that runs the pod. It looks for the allocation ID from the pod's status, and falls
@@ -152,4 +192,10 @@ func Truncate(s string, n int) string {
 		return s
 	}
 	return s[:n] + " ..."
+}
+
+// ReportsOutdated reports whether a container may have started since the agent's last report.
+func (p *Pass) ReportsOutdated() bool {
+	return p.Driver != translate.DriverMock && !p.Alloc.ClientTerminalStatus() && p.Client.ExpectsAgent &&
+		!p.Client.Connected
 }
