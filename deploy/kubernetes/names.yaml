@@ -135,6 +135,7 @@ spec:
         "nomad-kubelet.io/Eligible": {"advised":[],"bare":[],"key":["nomad-kubelet.io/Eligible"],"right":["Node's conditions"]},
         "nomad-kubelet.io/NomadReachable": {"advised":[],"bare":[],"key":["nomad-kubelet.io/NomadReachable"],"right":["Node's conditions"]},
         "nomad-kubelet.io/Placed": {"advised":[],"bare":[],"key":["nomad-kubelet.io/Placed"],"right":["Pod's conditions"]},
+        "nomad-kubelet.io/Withdrawn": {"advised":[],"bare":[],"key":["nomad-kubelet.io/Withdrawn"],"right":["Pod's conditions"]},
         "nomad-kubelet.io/added": {"advised":[],"bare":[],"key":["nomad-kubelet.io/added"],"right":["Pod's annotations","workload's annotations"]},
         "nomad-kubelet.io/address-pinned": {"advised":["Node's labels"],"bare":["Node's labels with the value true"],"key":["nomad-kubelet.io/address-pinned"],"right":["Node's labels","Pod's nodeSelector"]},
         "nomad-kubelet.io/affinities": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/affinities"],"right":["Pod's annotations"]},

@@ -21,7 +21,7 @@ func TestNewJobForMachineType(t *testing.T) {
 	e := entry(api.AllocClientStatusRunning, tasks{"web": running(0, epoch)})
 	for range 2 {
 		p := r.newPass(r.read(pod), e, true)
-		if _, lacks := p.LacksMachineType(); !lacks {
+		if pass.Decide(p).Step != pass.Withdraw {
 			t.Fatalf("the job stays, with the records %v", r.runs)
 		}
 		r.must(r.act(ctx, p, pass.Decide(p), nil))

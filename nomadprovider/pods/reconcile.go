@@ -112,7 +112,7 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 	case pass.Start:
 		return c.start(ctx, p)
 	case pass.Withdraw:
-		return 0, c.withdraw(ctx, p)
+		return 0, c.withdraw(ctx, p, v.Why)
 	case pass.Fail:
 		return 0, c.fail(ctx, p, v.Why)
 	}
@@ -147,7 +147,7 @@ func (c *Controller) awaitClaims(
 	case podclaims.Proceed:
 		return false, 0, nil
 	case podclaims.Withdraw:
-		err = c.withdraw(ctx, p)
+		err = c.withdraw(ctx, p, pass.Because("ClaimsChanged", "Other pods have taken or released the pod's claims"))
 	case podclaims.Later:
 		retryAfter = filesRetry
 	}

@@ -61,18 +61,26 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 	}
 	c.waitForClients(p.Pod.UID)
 	_, outdated := sharing{c}.compare(p.Pod, p.Entry)
-	if !outdated && !c.Fleet.RoomAgain(p.Pod, p.Entry.Failure, &p.Profile) && !p.ResizedUnplaced() {
-		return nil
+	switch {
+	case outdated || c.Fleet.RoomAgain(p.Pod, p.Entry.Failure, &p.Profile):
+		return c.withdraw(ctx, p, pass.Because("RoomChanged", "Other clients have room for the pod now"))
+	case p.ResizedUnplaced():
+		return c.withdraw(ctx, p, pass.Because("Resized", "The pod has another size now"))
 	}
-	return c.withdraw(ctx, p)
+	return nil
 }
 
 // withdraw takes the next step to remove a job in which nothing has started. Nomad's events requeue the pod.
-func (c *Controller) withdraw(ctx context.Context, p *pass.Pass) error {
+func (c *Controller) withdraw(ctx context.Context, p *pass.Pass, why pass.Cause) error {
 	job := p.Entry.Job
-	if m, lacks := p.LacksMachineType(); lacks && m != p.Marks.MachineType {
+	if m, _ := p.LacksMachineType(); m != p.Marks.MachineType {
 		c.marks.update(p.Pod.UID, func(marks *pass.Marks) { marks.MachineType = m })
-		c.Recorder.Event(p.Pod, corev1.EventTypeNormal, m.Why.Reason, m.Why.Message)
+		c.Recorder.Event(p.Pod, corev1.EventTypeNormal, why.Reason, why.Message)
+	}
+	if !p.WithdrawalRecorded() { // a new leader would take the stop for somebody else's, and fail the pod
+		if err := c.patchStatus(ctx, p, p.WithdrawnStatus(why)); err != nil {
+			return err
+		}
 	}
 	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
 	placed, err := c.stopUnplaced(ctx, job)

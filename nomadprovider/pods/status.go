@@ -46,6 +46,7 @@ func (c *Controller) dropNewFields(s *corev1.PodStatus) {
 // strategic merge patch. This preserves conditions and metadata that other controllers have set.
 func (c *Controller) patchStatus(ctx context.Context, p *pass.Pass, status corev1.PodStatus) error {
 	pod := p.Pod
+	status = p.WithoutOldWithdrawal(status)
 	c.dropNewFields(&status)
 	if equality.Semantic.DeepEqual(pod.Status, status) {
 		c.statuses.swap(pod.UID, &pod.Status) // saves the memory of a copy

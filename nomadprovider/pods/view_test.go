@@ -76,10 +76,11 @@ func TestLateRecord(t *testing.T) {
 
 func TestOnlyPodviewReadsTaskStates(t *testing.T) {
 	files, err := filepath.Glob("*.go")
-	if len(files) == 0 {
+	below, _ := filepath.Glob("internal/*/*.go")
+	if len(files) == 0 || len(below) == 0 {
 		t.Fatal("no files: ", err)
 	}
-	for _, file := range files {
+	for _, file := range append(files, below...) {
 		text, err := os.ReadFile(file)
 		if err != nil || !strings.HasSuffix(file, "_test.go") && regexp.MustCompile("Task(State|Event)").Match(text) {
 			t.Errorf("%s reads Nomad's task states (error: %v)", file, err)

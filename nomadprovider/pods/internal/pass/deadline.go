@@ -50,8 +50,9 @@ func (p *Pass) ActiveDeadline(s *corev1.PodStatus) (left time.Duration, expired 
 	if deadline.IsZero() {
 		return 0, false
 	}
-	ended := p.Alloc != nil && p.Alloc.ClientTerminalStatus() || translate.Finished(p.Pod, s)
-	if end := lastEnd(p.Pod, s); ended && !p.Marks.Expired && !end.IsZero() {
+	end := lastEnd(p.Pod, s)
+	if !end.IsZero() && !p.Marks.Expired &&
+		(p.Alloc != nil && p.Alloc.ClientTerminalStatus() || translate.Finished(p.Pod, s)) {
 		// The end is by the client's clock.
 		return 0, !p.Now.Before(deadline) && !end.Before(cmp.Or(p.expiry(), deadline))
 	}

@@ -27,7 +27,7 @@ const (
 // Verdict is the result of [Decide].
 type Verdict struct {
 	Step Step
-	// Why is the cause for Disrupt and Fail.
+	// Why is the cause for Disrupt and Fail, and for a Withdraw that is not recorded yet.
 	Why Cause
 	// Within, if not 0, is the time until activeDeadlineSeconds changes the verdict.
 	Within time.Duration
@@ -49,7 +49,7 @@ func Decide(p *Pass) Verdict {
 			return Verdict{Step: AwaitClient}
 		}
 	}
-	_, lacksMachineType := p.LacksMachineType()
+	_, heldBack := p.LacksMachineType()
 	switch {
 	case p.Pod.DeletionTimestamp != nil:
 		return Verdict{Step: Terminate}
@@ -57,8 +57,8 @@ func Decide(p *Pass) Verdict {
 		return Verdict{Step: StopFinished}
 	case !p.Registered:
 		return p.unlessExpired(Start)
-	case lacksMachineType || p.withdrawn():
-		return Verdict{Step: Withdraw}
+	case heldBack.Reason != "" || p.withdrawn():
+		return Verdict{Step: Withdraw, Why: heldBack}
 	case p.Entry.Job.Stopped && len(p.Entry.Allocs) == 0:
 		return Verdict{Step: Fail, Why: Because(ReasonLost, "the pod's Nomad job was stopped before Nomad placed it")}
 	case p.FailedToStart():

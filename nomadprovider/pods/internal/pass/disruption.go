@@ -150,8 +150,8 @@ func (p *Pass) Disruption() Cause {
 			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.Profile.PodsPerClient))
 	case p.Pressured:
 		return Because(ReasonEvicted, MessagePressure)
-	case p.stoppedByOthers():
-		return Because(ReasonInterrupted, "Somebody has stopped the pod's Nomad job "+p.Entry.Job.ID)
+	case p.stoppedEarly():
+		return Because(ReasonInterrupted, p.whoStopped())
 	default:
 		if ct := p.interrupted(); ct != nil {
 			return Because(ReasonInterrupted, fmt.Sprintf("Container %s has exited with code 0 after a signal from "+

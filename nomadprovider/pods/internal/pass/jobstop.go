@@ -1,45 +1,92 @@
 package pass
 
 import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// withdrawn reports whether a leader has begun to remove the job. If Nomad has placed the job meanwhile, it can be
-// replaced only if it cannot have started without the pod's files.
-func (p *Pass) withdrawn() bool {
-	if p.Entry.Job.Stopped && len(p.Entry.Allocs) == 0 && room.IsStuck(p.Pod) && p.Marks.Registered.IsZero() {
-		return true // an earlier leader may have begun
-	}
-	last := p.Marks.Withdrawn
-	return last != 0 && p.Entry.Job.CreateIndex <= last &&
-		(p.Alloc == nil || !p.MayHaveRun() || p.Driver == translate.DriverMock) // a mock runs nothing
+// Nomad does not say who has stopped a job. So each stop by the controller has a cause that a new leader can read:
+//   - A disruption or a withdrawal is in the pod's status before the job stops.
+//   - A failed start, an exceeded deadline and the end of the main containers are in the pod and its allocation.
+//
+// A stop without such a cause is somebody else's.
+
+// ConditionWithdrawn says why the pod's job is replaced. Its message begins with the job's create index.
+const ConditionWithdrawn corev1.PodConditionType = translate.Domain + "/Withdrawn"
+
+func (p *Pass) withdrawalPrefix() string {
+	return fmt.Sprintf("Nomad job with create index %d: ", p.Entry.Job.CreateIndex)
 }
 
-// stoppedByOthers reports whether somebody has run `nomad job stop` for a pod that is not deleted. Nomad does not say
-// who has stopped a job, so this excludes each reason for which the controller does it.
-func (p *Pass) stoppedByOthers() bool {
+// withdraws reports whether a condition is the withdrawal of the pod's current job.
+func (p *Pass) withdraws(c corev1.PodCondition) bool {
+	return c.Type == ConditionWithdrawn && strings.HasPrefix(c.Message, p.withdrawalPrefix())
+}
+
+// WithdrawnStatus returns the pod's current status with the withdrawal of its job.
+func (p *Pass) WithdrawnStatus(why Cause) corev1.PodStatus {
+	s := p.WithoutOldWithdrawal(p.Pod.Status)
+	s.Conditions = append(slices.Clone(s.Conditions), corev1.PodCondition{
+		Type: ConditionWithdrawn, Status: corev1.ConditionTrue, Reason: why.Reason,
+		Message: p.withdrawalPrefix() + why.Message, LastTransitionTime: metav1.NewTime(p.Now.Truncate(time.Second)),
+	})
+	return s
+}
+
+// WithoutOldWithdrawal removes the withdrawal of a job that is gone from a status.
+func (p *Pass) WithoutOldWithdrawal(s corev1.PodStatus) corev1.PodStatus {
+	old := func(c corev1.PodCondition) bool { return c.Type == ConditionWithdrawn && !p.withdraws(c) }
+	if slices.ContainsFunc(s.Conditions, old) {
+		s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), old)
+	}
+	return s
+}
+
+// WithdrawalRecorded reports whether the pod's status has the withdrawal of its job. The mark can be newer than the
+// cached status.
+func (p *Pass) WithdrawalRecorded() bool {
+	return p.Marks.Withdrawn != 0 && p.Entry.Job.CreateIndex <= p.Marks.Withdrawn ||
+		slices.ContainsFunc(p.Pod.Status.Conditions, p.withdraws)
+}
+
+// withdrawn reports whether the job is to be replaced. If Nomad has placed it meanwhile, nothing may have started.
+func (p *Pass) withdrawn() bool {
+	return p.WithdrawalRecorded() && (p.Driver == translate.DriverMock || // a mock runs nothing
+		!p.MayHaveRun() || !p.Containers.Any((*podview.Container).MayHaveStarted))
+}
+
+// stoppedEarly reports whether the job of a pod that is not deleted has been stopped, although the pod should go on.
+func (p *Pass) stoppedEarly() bool {
 	if !p.Entry.Job.Stopped || p.Unconfirmed() || p.FailedToStart() || p.withdrawn() {
 		return false
 	}
-	if _, lacks := p.LacksMachineType(); lacks {
-		return false
-	}
-	if !p.Alloc.ClientTerminalStatus() && (!p.Seen.Reported || !p.AnyStarted()) {
-		return false // a new leader may not know the reason of the previous one yet
-	}
 	if deadline := DeadlineOf(p.Pod, &p.Pod.Status); !deadline.IsZero() && !p.Now.Before(deadline) {
 		return false
+	}
+	if _, _, exitPending := p.StatusView(); exitPending > 0 || !p.Seen.Reported && !p.Alloc.ClientTerminalStatus() {
+		return false // the agent has yet to report an exit that may have finished the pod
 	}
 	signalled := func(k *podview.Container) bool {
 		last := k.Run.Last()
 		return !k.Ephemeral && !(k.Init && translate.Sidecar(k.Spec)) && last != nil && last.Interrupted
 	}
-	if _, _, exitPending := p.StatusView(); exitPending > 0 {
-		return false // that exit may have finished the pod
-	}
 	status := translate.Status(p.Pod, p.Alloc, p.Facts())
 	status.Phase = p.Pod.Status.Phase // only the containers count
 	return !translate.Finished(p.Pod, &status) || p.Containers.Any(signalled)
+}
+
+// whoStopped returns the message for a job that has [Pass.stoppedEarly].
+func (p *Pass) whoStopped() string {
+	if p.WithdrawalRecorded() {
+		return "The pod's Nomad job " + p.Entry.Job.ID + " has started while nomad-kubelet was replacing it"
+	}
+	return "Somebody has stopped the pod's Nomad job " + p.Entry.Job.ID
 }

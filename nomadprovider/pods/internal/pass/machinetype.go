@@ -21,9 +21,6 @@ const ReasonMachineType, ReasonNetwork = "MachineTypeKept", "NetworkKept"
 type MachineType struct {
 	Name        string
 	UserNetwork bool
-	// Job is the CreateIndex of the job that lacks it, and Why says what it lacks.
-	Job uint64
-	Why Cause
 }
 
 // Apply changes the inputs of the pod's next job.
@@ -37,25 +34,19 @@ func (m MachineType) Apply(pod *corev1.Pod, in *translate.Inputs) {
 	}
 }
 
-// LacksMachineType reports whether the pod's job must be replaced by one with m. That still holds after the agent's
-// record is gone.
-func (p *Pass) LacksMachineType() (m MachineType, lacks bool) {
-	if m = p.Marks.MachineType; m != (MachineType{}) && m.Job == p.Entry.Job.CreateIndex {
-		return m, true
-	}
-	m.Job = p.Entry.Job.CreateIndex
+// LacksMachineType returns what the pod's next job needs, and why. why is zero unless the agent holds the VM back.
+func (p *Pass) LacksMachineType() (m MachineType, why Cause) {
+	m = p.Marks.MachineType
 	for _, k := range p.Containers {
 		switch {
 		case k.HasStarted():
 		case k.Run.UserNetwork:
-			m.UserNetwork, m.Why = true, Because(ReasonNetwork,
+			return MachineType{m.Name, true}, Because(ReasonNetwork,
 				"The VM was suspended with the network user, so the pod gets a job with that network instead of tap")
-			return m, true
 		case k.Run.MachineType != "":
-			m.Name, m.Why = k.Run.MachineType, Because(ReasonMachineType, "The VM's saved memory is from another "+
-				"version of qemu, so the pod gets a job with machine type "+k.Run.MachineType)
-			return m, true
+			return MachineType{k.Run.MachineType, m.UserNetwork}, Because(ReasonMachineType, "The VM's saved memory is "+
+				"from another version of qemu, so the pod gets a job with machine type "+k.Run.MachineType)
 		}
 	}
-	return MachineType{}, false
+	return m, Cause{}
 }

@@ -78,7 +78,7 @@ type Marks struct {
 	Disruption Cause
 	// Shortage is the message for the pod's eviction from a full disk.
 	Shortage string
-	// Withdrawn is the CreateIndex of the last job that was withdrawn.
+	// Withdrawn is the CreateIndex of the last job whose withdrawal this leader has recorded.
 	Withdrawn   uint64
 	MachineType MachineType
 	// Expired is true if activeDeadlineSeconds is exceeded.
