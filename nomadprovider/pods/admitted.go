@@ -34,7 +34,7 @@ func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs
 	r, err := admission.Parse(job.Admission)
 	if job.Admission == "" {
 		var stored *api.Job
-		stored, _, err = c.Nomad.Jobs().Info(job.ID, (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
+		stored, err = c.jobs.Read(ctx, job.Namespace, job.ID)
 		if err == nil {
 			r = admission.FromJob(pod, new(c.profile(pod)), stored)
 		}

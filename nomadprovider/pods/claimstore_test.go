@@ -65,8 +65,7 @@ func (r *fixture) step(pod *corev1.Pod, request string) bool {
 }
 
 func (r *fixture) reloadLedger() {
-	r.Ledger = &reservation.Ledger{Changed: r.RequeueWaiting}
-	r.claims.Ledger = r.Ledger
+	overwrite(r.Ledger, &reservation.Ledger{Changed: r.RequeueWaiting})
 	r.loadLedger(r.t.Context())
 }
 

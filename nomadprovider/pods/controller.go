@@ -39,6 +39,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -115,7 +116,7 @@ type Controller struct {
 	// sent has what the agents have got.
 	sent       podagents.Sent
 	queue      workqueue.TypedRateLimitingInterface[types.UID]
-	jobs       *allocs.Cache
+	jobs       *jobs.Jobs
 	objects    *projection.Objects
 	writer     *projection.Writer
 	probes     *probeMetrics
@@ -185,8 +186,11 @@ func New(o Options) *Controller {
 		c.informerOf[n.Name()] = inf
 		c.informers, indexers = append(c.informers, inf), append(indexers, inf.GetIndexer())
 	}
-	c.jobs = allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
-	c.jobs.WentBack = o.WentBack
+	jobCache := allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
+	jobCache.WentBack = o.WentBack
+	c.jobs = jobs.New(jobCache, o.Nomad, o.Cluster, o.Fleet, o.Log, func(uid types.UID, e allocs.Entry) bool {
+		return c.claims.AnchorsClient(uid, e)
+	})
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
 	c.claims = c.newKeeper()
 	c.Ledger.Foreign, c.Ledger.Exists = c.claims.Foreign, func(uid types.UID) bool { return c.pod(uid) != nil }

@@ -42,7 +42,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 		p.Alloc.DesiredStatus == api.AllocDesiredStatusRun && p.Replacement() == nil
 	err := c.patchStatus(ctx, p, status)
 	if !orderly { // even if the API server is unreachable, because Nomad may be starting a second copy
-		err = errors.Join(err, c.stopJob(ctx, p.Entry.Job))
+		err = errors.Join(err, c.jobs.Stop(ctx, p.Entry.Job))
 	}
 	if err != nil {
 		return 0, err
@@ -57,13 +57,13 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 		if p.Pod.DeletionTimestamp != nil {
 			// Nothing waits for the files of a pod that is gone. But after a missed end, the purge needs the records.
 			if d.Reason == pass.ReasonEvicted && len(liveAll(p.Entry)) == 0 {
-				c.freeDisk(ctx, p.Alloc)
+				c.jobs.FreeDisk(ctx, p.Alloc)
 			}
 			return 0, c.removePod(ctx, p, last)
 		}
 		err := c.patchStatus(ctx, p, last)
 		if err == nil && d.Reason == pass.ReasonEvicted {
-			c.freeDisk(ctx, p.Alloc)
+			c.jobs.FreeDisk(ctx, p.Alloc)
 		}
 		return 0, err
 	case p.Unconfirmed():

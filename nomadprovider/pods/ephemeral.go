@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -79,7 +79,7 @@ func (c *Controller) syncEphemeralContainer(
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus() && podview.Untouched(f.Alloc) && status.ContainerID == "":
 		f.FailedStarts, requeueAfter, err = c.recreateEphemeral(ctx, p, job)
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus():
-		err = c.stopJob(ctx, job.Job)
+		err = c.jobs.Stop(ctx, job.Job)
 	}
 	return f, requeueAfter, err
 }
@@ -91,7 +91,7 @@ func waitingFor(reason, message string) corev1.ContainerState {
 // endEphemeral stops the job of an ephemeral container. If the pod is deleted or evicted, endEphemeral also kills the
 // container when the pod's grace period ends, because Nomad might kill it too late.
 func (c *Controller) endEphemeral(ctx context.Context, p *pass.Pass, job allocs.Entry) (time.Duration, error) {
-	if err := c.stopJob(ctx, job.Job); err != nil {
+	if err := c.jobs.Stop(ctx, job.Job); err != nil {
 		return 0, err
 	}
 	if left := live(job); len(left) > 0 && p.Pod.Status.Reason == pass.ReasonEvicted {
@@ -109,7 +109,7 @@ func (c *Controller) lostEphemeral(
 	ctx context.Context, p *pass.Pass, name, containerID string,
 ) (corev1.ContainerState, error) {
 	id := translate.EphemeralJobID(c.Cluster, p.Pod.UID, name)
-	if err := c.confirmLost(ctx, p.Profile.Namespace, id); err != nil {
+	if err := c.jobs.ConfirmLost(ctx, p.Profile.Namespace, id); err != nil {
 		return corev1.ContainerState{}, err
 	}
 	state := c.terminated(reasonUnknown, "Nomad no longer has job "+id)
@@ -143,13 +143,12 @@ func (c *Controller) startEphemeral(
 	}
 	namespace := p.Profile.Namespace
 	alloc := *p.Alloc // the cache omits the job
-	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
-	if alloc.Job, _, err = c.Nomad.Jobs().Info(alloc.JobID, q); err != nil {
+	if alloc.Job, err = c.jobs.Read(ctx, alloc.Namespace, alloc.JobID); err != nil {
 		return state, fmt.Errorf("read job %s: %w", alloc.JobID, err)
 	}
 	result, err := translate.EphemeralJob(p.Pod, ec.Name, &alloc, in)
 	if err == nil {
-		_, err = c.writer.Sync(ctx, c.Nomad, namespace, *result.Job.ID, p.Pod, result.Items, projection.Fresh)
+		_, err = c.jobs.WriteVariable(ctx, c.writer, namespace, *result.Job.ID, p.Pod, result.Items, projection.Fresh)
 	}
 	if err != nil {
 		return c.ephemeralStartError(p.Pod, ec.Name, err)
@@ -158,13 +157,14 @@ func (c *Controller) startEphemeral(
 		return state, nil
 	}
 	id := *result.Job.ID
-	created, err := c.register(ctx, p.Pod.UID, namespace, result.Job)
+	c.noteEvaluation(p.Pod.UID)
+	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	switch {
 	case created:
 		c.recordApproximations(p.Pod, id, result.Notes)
-	case jobRejected(err):
+	case jobs.Rejected(err):
 		state = c.failEphemeral(p.Pod, ec.Name, reasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
-		return state, c.deleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
+		return state, c.jobs.DeleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
 	case err != nil:
 		return state, fmt.Errorf("register job %s: %w", id, err)
 	}
@@ -206,16 +206,7 @@ func (c *Controller) recreateEphemeral(
 ) (failures uint64, requeueAfter time.Duration, err error) {
 	r := c.countFailure(p.Pod.UID, job.Job.ID, job.Allocs[0].ID, false)
 	if left := r.at.Sub(c.Clock.Now()); left > 0 {
-		return uint64(r.failures), left, c.stopJob(ctx, job.Job)
+		return uint64(r.failures), left, c.jobs.Stop(ctx, job.Job)
 	}
-	return uint64(r.failures), 0, c.purge(ctx, job)
-}
-
-// stopEphemeral stops the jobs of all ephemeral containers.
-func (c *Controller) stopEphemeral(ctx context.Context, entry allocs.Entry) error {
-	var errs []error
-	for _, job := range entry.Ephemeral {
-		errs = append(errs, c.stopJob(ctx, job.Job))
-	}
-	return errors.Join(errs...)
+	return uint64(r.failures), 0, c.jobs.Purge(ctx, job)
 }

@@ -422,7 +422,10 @@ func (r *fixture) restart() {
 	r.Ledger.Load(nil)
 }
 
-func (r *fixture) setFleet(f *fleet.Fleet) { r.Fleet, r.claims.Fleet, r.claims.Mounts.Fleet = f, f, f }
+// overwrite replaces a value for all steps that point to it.
+func overwrite[T any](old, value *T) { *old = *value }
+
+func (r *fixture) setFleet(f *fleet.Fleet) { overwrite(r.Fleet, f) }
 
 // pod creates a pod in the API server and in the cache.
 func (r *fixture) pod(change func(*corev1.Pod)) *corev1.Pod {

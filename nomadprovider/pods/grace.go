@@ -107,7 +107,7 @@ func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time
 		return holdPoll, nil
 	}
 	if stops {
-		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
+		if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 		return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(uid, 0).at)
@@ -133,7 +133,7 @@ func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time
 	if (sharing{c}).keepsRoom(p.Pod, p.Entry, true) {
 		return holdPoll, nil
 	}
-	if err := c.stopJob(ctx, p.Entry.Job); err != nil {
+	if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
 		return 0, err
 	}
 	return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(uid, max(grace, podtime.MinimumGrace)).killAt())

@@ -2,7 +2,6 @@ package pods
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -42,7 +41,7 @@ func (c *Controller) reserveGrowth(
 			continue
 		}
 		if g.alloc != a.ID {
-			if held, err = c.reservedBy(ctx, a); err != nil {
+			if held, err = c.jobs.ReservedBy(ctx, a); err != nil {
 				return held, 0, err
 			}
 			g.held, g.alloc = held, a.ID
@@ -56,10 +55,9 @@ func (c *Controller) reserveGrowth(
 	}
 	if g.asked != amount || !held.Covers(amount) && p.Now.Sub(g.at) >= pause {
 		job := translate.GrowthJob(p.Pod, p.Alloc.NodeID, amount, translate.Inputs{Cluster: c.Cluster, Node: p.Profile})
-		w := (&api.WriteOptions{Namespace: p.Entry.Job.Namespace}).WithContext(ctx)
-		if _, _, err := c.Nomad.Jobs().Register(job, w); err != nil {
+		if err := c.jobs.Update(ctx, p.Entry.Job.Namespace, job); err != nil {
 			g.asked = podsize.Reservation{} // Nomad may have taken it
-			return held, 0, fmt.Errorf("register job %s: %w", *job.ID, err)
+			return held, 0, err
 		}
 		g.asked, g.at = amount, p.Now
 	}
@@ -67,20 +65,6 @@ func (c *Controller) reserveGrowth(
 		requeueAfter = g.at.Add(pause).Sub(p.Now)
 	}
 	return held, requeueAfter, nil
-}
-
-// reservedBy reads what the cache omits.
-func (c *Controller) reservedBy(ctx context.Context, a *api.Allocation) (r podsize.Reservation, err error) {
-	full, _, err := c.Nomad.Allocations().Info(a.ID, (&api.QueryOptions{Namespace: a.Namespace}).WithContext(ctx))
-	if err != nil {
-		return r, fmt.Errorf("read allocation %s: %w", a.ID, err)
-	}
-	if full.AllocatedResources != nil {
-		for _, task := range full.AllocatedResources.Tasks {
-			r = podsize.Reservation{MHz: task.Cpu.CpuShares, MB: task.Memory.MemoryMB}
-		}
-	}
-	return r, nil
 }
 
 // releaseUnusedGrowth stops the job if the pod cannot run in its allocation any more.
@@ -95,7 +79,7 @@ func (c *Controller) releaseUnusedGrowth(ctx context.Context, p *pass.Pass) erro
 func (c *Controller) releaseGrowth(ctx context.Context, p *pass.Pass) error {
 	c.growths.forget(p.Pod.UID)
 	if entry := p.Entry.Ephemeral[podsize.GrowthName]; entry.Job.ID != "" {
-		return c.stopJob(ctx, entry.Job)
+		return c.jobs.Stop(ctx, entry.Job)
 	}
 	return nil
 }

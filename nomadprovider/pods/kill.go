@@ -3,7 +3,6 @@ package pods
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
@@ -81,10 +79,5 @@ func (c *Controller) killTask(ctx context.Context, driver string, alloc *api.All
 	if driver == translate.DriverQemu {
 		return c.agents.KillVM(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task))
 	}
-	q := (&api.QueryOptions{Namespace: alloc.Namespace}).WithContext(ctx)
-	err := c.Nomad.Allocations().Signal(alloc, q, task, "SIGKILL")
-	if err == nil || assume.NotRunning.In(err.Error()) {
-		return nil
-	}
-	return fmt.Errorf("send SIGKILL to task %s of allocation %s: %w", task, alloc.ID, err)
+	return c.jobs.Kill(ctx, alloc, task)
 }

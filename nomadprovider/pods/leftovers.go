@@ -152,12 +152,12 @@ func (c *Controller) purgeEnded(ctx context.Context, uid types.UID) {
 			continue
 		}
 		c.Log.Info("purging a job whose end Nomad has missed", "job", job.Job.ID)
-		if err := c.deleteJob(ctx, job.Job); err != nil {
+		if err := c.jobs.Delete(ctx, job.Job); err != nil {
 			c.Log.Warn("purging a job failed, retrying", "job", job.Job.ID, "error", err)
 			continue
 		}
 		for _, a := range job.Allocs { // only now, because the next attempt would have needed their records
-			c.collect(ctx, job.Job, a)
+			c.jobs.Collect(ctx, job.Job, a)
 		}
 	}
 }

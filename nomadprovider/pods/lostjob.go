@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
@@ -44,10 +43,10 @@ func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, 
 	message := fmt.Sprintf("Nomad no longer has allocation %s of job %s: it was purged, or Nomad lost its state",
 		translate.AllocID(&p.Pod.Status), translate.JobID(c.Cluster, p.Pod.UID))
 	if p.Registered && !p.Entry.Job.Stopped { // Nomad would place a second copy
-		if err := c.confirmLostAllocation(ctx, p); err != nil {
+		if err := c.jobs.ConfirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
-		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
+		if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 	}
@@ -64,12 +63,12 @@ func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, 
 		}
 	}
 	if p.Pod.Status.Reason != pass.ReasonLost {
-		if err := c.confirmLostAllocation(ctx, p); err != nil {
+		if err := c.jobs.ConfirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
 	}
 	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
-	if err := c.stopEphemeral(ctx, p.Entry); err != nil { // their jobs are left, and only Nomad stops those
+	if err := c.jobs.StopEphemeral(ctx, p.Entry); err != nil { // their jobs are left, and only Nomad stops those
 		return 0, err
 	}
 	for _, client := range clients {
@@ -200,32 +199,4 @@ func (c *Controller) lostPods() map[*corev1.Pod]string {
 		}
 	}
 	return lost
-}
-
-// confirmLostAllocation is [Controller.confirmLost] for a pod's allocation.
-func (c *Controller) confirmLostAllocation(ctx context.Context, p *pass.Pass) error {
-	if !p.Registered {
-		return c.confirmLost(ctx, p.Profile.Namespace, translate.JobID(c.Cluster, p.Pod.UID))
-	}
-	id := translate.AllocID(&p.Pod.Status)
-	_, _, err := c.Nomad.Allocations().Info(id, (&api.QueryOptions{Namespace: p.Entry.Job.Namespace}).WithContext(ctx))
-	return confirmed("allocation "+id, err)
-}
-
-// confirmLost checks that a job no longer exists, and returns an error if the job exists or the check fails. It asks
-// Nomad directly, because the controller's job cache can be out of date.
-func (c *Controller) confirmLost(ctx context.Context, namespace, id string) error {
-	_, _, err := c.Nomad.Jobs().Info(id, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx))
-	return confirmed("job "+id, err)
-}
-
-// confirmed returns nil if a request for an object has not found it.
-func confirmed(object string, err error) error {
-	switch {
-	case err == nil:
-		return fmt.Errorf("%s exists, but its event has not arrived yet", object)
-	case !connect.NotFound(err):
-		return fmt.Errorf("read %s: %w", object, err)
-	}
-	return nil
 }

@@ -183,7 +183,7 @@ func TestSilentAgentHoldsOnlyItsVolumes(t *testing.T) {
 		first, second := r.createWithClaim("first", false, false), r.createWithClaim("second", true, false)
 		r.waitForObjects(first)
 		r.waitForObjects(second)
-		r.Ledger = &reservation.Ledger{}
+		overwrite(r.Ledger, &reservation.Ledger{})
 		switch h := r.holderOf(first); source {
 		case "the pod":
 			ranOnX(first)
@@ -192,7 +192,6 @@ func TestSilentAgentHoldsOnlyItsVolumes(t *testing.T) {
 			h.Client, h.Allocation = "x", "a"
 			r.Ledger.Inherited = []reservation.Holder{h}
 		}
-		r.claims.Ledger = r.Ledger
 		r.loadLedger(t.Context())
 		r.clock.Step(time.Minute)
 		p := forClaims(r.unregistered(second))

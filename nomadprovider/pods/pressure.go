@@ -21,7 +21,7 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 		Client: client, Fleet: c.Fleet, Agents: c.agents, Disks: c.Disks, Clock: c.Clock, Log: c.Log, Recorder: c.Recorder,
 		Nodes: func() []string { return c.nodesOf(client) }, Pods: func() []diskwatch.Pod { return c.podsOn(client) },
 		HasNode: func() bool { return slices.ContainsFunc(c.Nodes, func(n Node) bool { return c.represents(n, client) }) },
-		Free:    c.freeDisk, Relieved: c.RequeueWaiting,
+		Free:    c.jobs.FreeDisk, Relieved: c.RequeueWaiting,
 		Evict: func(uid types.UID, message string) {
 			c.marks.update(uid, func(m *pass.Marks) { m.Shortage = message })
 			c.enqueue(uid)

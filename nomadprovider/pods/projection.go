@@ -82,7 +82,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Dur
 		return retry(err)
 	}
 	job := p.Entry.Job
-	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, job.Namespace, job.ID, p.Pod, items, mode)
+	refreshAfter, err := c.jobs.WriteVariable(ctx, c.writer, job.Namespace, job.ID, p.Pod, items, mode)
 	if errors.As(err, &missing) {
 		return 0, nil
 	}

@@ -257,7 +257,7 @@ func (c *Controller) stopFinished(ctx context.Context, p *pass.Pass) error {
 			}
 		}
 	}
-	return c.stopJob(ctx, p.Entry.Job)
+	return c.jobs.Stop(ctx, p.Entry.Job)
 }
 
 // sooner returns the shorter of two requeue delays. It ignores a delay of 0, which means "do not requeue".

@@ -48,7 +48,7 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 	left := r.at.Sub(c.Clock.Now())
 	ended := len(live(p.Entry)) == 0
 	if ended || left <= 0 {
-		if err := c.stopJob(ctx, p.Entry.Job); err != nil {
+		if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 	}
@@ -64,5 +64,5 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 		return 0, nil // the pod is requeued when the allocation ends
 	}
 	c.projections.forget(p.Pod.UID)
-	return 0, c.purge(ctx, p.Entry)
+	return 0, c.jobs.Purge(ctx, p.Entry)
 }

@@ -3,20 +3,15 @@ package pods
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
 // finished, the controller asks Nomad.
-
-// restartPatience is how long a pass waits for Nomad's answer to a restart.
-const restartPatience = 5 * time.Second
 
 // repeatRequest is the latest request of [Controller.repeatInit].
 type repeatRequest struct {
@@ -31,7 +26,7 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 	if state == podview.RepeatNone || !p.Client.Connected {
 		return 0, nil
 	}
-	pause := 2 * restartPatience
+	pause := 2 * jobs.RestartPatience
 	if state == podview.RepeatFinished {
 		pause = time.Minute // Nomad's report can be late, and a second request would block the tasks for good
 	}
@@ -39,11 +34,11 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 		return last.at.Add(pause).Sub(p.Now), nil
 	}
 	if state == podview.RepeatFinished {
-		err = requestRestart(ctx, p.Alloc, c.Nomad.Allocations().RestartAllTasks)
+		err = c.jobs.RestartAll(ctx, p.Alloc)
 	}
 	for _, k := range p.Containers {
 		if state == podview.RepeatPending && k.HoldsBack(first) {
-			err = errors.Join(err, c.restartTask(ctx, k))
+			err = errors.Join(err, c.jobs.RestartTask(ctx, k))
 		}
 	}
 	if err == nil {
@@ -59,7 +54,7 @@ func (c *Controller) restartReplaced(ctx context.Context, p *pass.Pass) (time.Du
 		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
 			continue
 		}
-		if err := c.restartTask(ctx, k); err != nil {
+		if err := c.jobs.RestartTask(ctx, k); err != nil {
 			return 0, err
 		}
 		c.replaced.swap(p.Pod.UID, with(sent, k.Task, k.Run.ID))
@@ -67,21 +62,4 @@ func (c *Controller) restartReplaced(ctx context.Context, p *pass.Pass) (time.Du
 		break
 	}
 	return 0, nil
-}
-
-func (c *Controller) restartTask(ctx context.Context, k *podview.Container) error {
-	return requestRestart(ctx, k.Alloc, func(a *api.Allocation, q *api.QueryOptions) error {
-		return c.Nomad.Allocations().Restart(a, k.Task, q)
-	})
-}
-
-// requestRestart does not wait for the end of a grace period. Nomad answers only then, but goes on without the caller.
-func requestRestart(ctx context.Context, a *api.Allocation, send func(*api.Allocation, *api.QueryOptions) error) error {
-	ctx, cancel := context.WithTimeout(ctx, restartPatience)
-	defer cancel()
-	err := send(a, (&api.QueryOptions{Namespace: a.Namespace}).WithContext(ctx))
-	if err == nil || errors.Is(err, context.DeadlineExceeded) {
-		return nil
-	}
-	return fmt.Errorf("restart containers of allocation %s: %w", a.ID, err)
 }

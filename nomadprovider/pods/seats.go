@@ -2,15 +2,12 @@ package pods
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -83,23 +80,10 @@ func (c *Controller) withdraw(ctx context.Context, p *pass.Pass, why pass.Cause)
 		}
 	}
 	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
-	placed, err := c.stopUnplaced(ctx, job)
+	placed, err := c.jobs.StopUnplaced(ctx, job)
 	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
 		return err // two jobs must never run for one pod
 	}
 	c.projections.forget(p.Pod.UID)
-	return c.purge(ctx, p.Entry)
-}
-
-// stopUnplaced stops a job that seems to have no allocation. It reports whether Nomad has placed the job just before.
-func (c *Controller) stopUnplaced(ctx context.Context, job allocs.Job) (placed bool, err error) {
-	if err := c.stopJob(ctx, job); err != nil {
-		return false, err
-	}
-	list, _, err := c.Nomad.Jobs().Allocations(job.ID, false,
-		(&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
-	if err != nil {
-		return false, fmt.Errorf("list the allocations of job %s: %w", job.ID, err)
-	}
-	return len(list) > 0, nil
+	return c.jobs.Purge(ctx, p.Entry)
 }

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -30,7 +30,7 @@ type silence struct {
 
 // breakSilence makes those attempts. pod can be nil.
 func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev1.Pod, entry allocs.Entry) {
-	if len(entry.Allocs) == 0 || !silent(entry.Allocs[0]) {
+	if len(entry.Allocs) == 0 || !jobs.Silent(entry.Allocs[0]) {
 		c.silences.forget(uid)
 		return
 	}
@@ -43,15 +43,10 @@ func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev
 		s.since = now
 	default:
 		s.since, s.wait = now, min(2*s.wait, maxSilence)
-		c.collectIfSilent(ctx, entry.Job, a)
+		c.jobs.CollectIfSilent(ctx, entry.Job, a)
 	}
 	c.silences.swap(uid, s)
 	c.queue.AddAfter(uid, s.wait-now.Sub(s.since))
-}
-
-// silent reports whether the client has said nothing about an allocation.
-func silent(a *api.Allocation) bool {
-	return a.ClientStatus == api.AllocClientStatusPending && len(podview.Tasks(a)) == 0
 }
 
 // needsRecords reports whether the allocation may have logs or records that must stay. A missing pod must be deleted for
@@ -64,16 +59,4 @@ func (c *Controller) needsRecords(uid types.UID, pod *corev1.Pod, job allocs.Job
 		return !c.guard.leftovers.has(uid) || c.agents.PodRuns(a.NodeID, uid)
 	}
 	return translate.AllocID(&pod.Status) != "" || c.agentSawStart(job, a)
-}
-
-// collectIfSilent asks Nomad first, because the cache can lag.
-func (c *Controller) collectIfSilent(ctx context.Context, job allocs.Job, a *api.Allocation) {
-	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
-	defer cancel()
-	current, _, err := c.Nomad.Allocations().Info(a.ID, (&api.QueryOptions{Namespace: job.Namespace}).WithContext(ctx))
-	if err != nil {
-		c.Log.Debug("reading an allocation failed, retrying", "allocation", a.ID, "error", err)
-	} else if silent(current) {
-		c.collect(ctx, job, a)
-	}
 }

@@ -4,21 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -75,7 +71,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	sharing{c}.avoid(p, result.Job)
 	c.reach(p.Pod.UID, podTranslated)
 	id := *result.Job.ID
-	refreshAfter, err := c.writer.Sync(ctx, c.Nomad, namespace, id, p.Pod, result.Items, projection.Fresh)
+	refreshAfter, err := c.jobs.WriteVariable(ctx, c.writer, namespace, id, p.Pod, result.Items, projection.Fresh)
 	if err != nil {
 		return 0, c.handleStartError(ctx, p, err)
 	}
@@ -86,7 +82,8 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	}
 	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Registered = c.Clock.Now() })
 	c.starting.swap(p.Pod.UID, struct{}{})
-	created, err := c.register(ctx, p.Pod.UID, namespace, result.Job)
+	c.noteEvaluation(p.Pod.UID)
+	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	if !created {
 		c.avoided.forget(p.Pod.UID) // Nomad may have the job of another try
 	}
@@ -94,10 +91,10 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	case created:
 		c.reach(p.Pod.UID, podRegistered)
 		c.markProjected(p.Pod.UID, result.Items, refreshAfter)
-	case jobRejected(err):
+	case jobs.Rejected(err):
 		return 0, c.rejectJob(ctx, p, err)
 	case connect.Denied(err):
-		message := deniedMessage(namespace, result.Job)
+		message := jobs.DeniedMessage(namespace, result.Job)
 		err = fmt.Errorf("register job %s: %s: %w", id, message, err)
 		c.recordSyncError(p.Pod, err)
 		return 0, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, message))
@@ -106,39 +103,6 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	}
 	c.recordApproximations(p.Pod, id, result.Notes)
 	return refreshAfter, nil
-}
-
-// register registers a job in Nomad. If Nomad already has the job, register returns false and no error. This happens
-// if an earlier pass registered the job, but the controller's job cache does not show the job yet.
-func (c *Controller) register(
-	ctx context.Context, uid types.UID, namespace string, job *api.Job,
-) (created bool, err error) {
-	c.evaluations.swap(uid, c.newEvaluation())
-	resp, _, err := c.Nomad.Jobs().RegisterOpts(job, &api.RegisterOptions{EnforceIndex: true, ModifyIndex: 0},
-		(&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
-	if err != nil {
-		if strings.Contains(err.Error(), api.RegisterEnforceIndexErrPrefix) {
-			return false, nil
-		}
-		return false, err
-	}
-	c.jobs.Registered(uid, allocs.Job{
-		ID: *job.ID, Name: *job.Name, Namespace: namespace, Layout: translate.JobLayout(job.Meta),
-		CreateIndex: resp.JobModifyIndex, ModifyIndex: resp.JobModifyIndex, Admission: job.Meta[admission.Meta],
-	})
-	return true, nil
-}
-
-// jobRejected reports whether Nomad found the job invalid. Other errors are temporary.
-func jobRejected(err error) bool {
-	var r api.UnexpectedResponseError
-	if !errors.As(err, &r) || !r.HasStatusCode() {
-		return false
-	}
-	if r.StatusCode() == http.StatusBadRequest {
-		return true
-	}
-	return r.StatusCode() == http.StatusInternalServerError && assume.InvalidJob.In(r.Body())
 }
 
 // recordApproximations records one event with a list of the pod fields that Nomad can only approximate.

@@ -2,15 +2,13 @@ package pods
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	"golang.org/x/time/rate"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/lru"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
@@ -63,6 +61,9 @@ func (c *Controller) newEvaluation() evaluation {
 	return evaluation{c.Clock.Now(), c.Fleet.Recoveries()}
 }
 
+// noteEvaluation records that a registration asks Nomad to place a job.
+func (c *Controller) noteEvaluation(uid types.UID) { c.evaluations.swap(uid, c.newEvaluation()) }
+
 // evaluateAgain asks Nomad to place the pod's waiting jobs if a client has recovered, or after a long time. A new
 // leader counts its first sight of the clients as a recovery.
 func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
@@ -95,9 +96,8 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAf
 		return evaluationPause, nil
 	}
 	for _, job := range waiting {
-		w := (&api.WriteOptions{Namespace: job.Namespace}).WithContext(ctx)
-		if _, _, err := c.Nomad.Jobs().ForceEvaluate(job.ID, w); err != nil && !connect.NotFound(err) {
-			return 0, fmt.Errorf("evaluate job %s: %w", job.ID, err)
+		if err := c.jobs.Evaluate(ctx, job); err != nil {
+			return 0, err
 		}
 	}
 	c.evaluations.swap(uid, now)
