@@ -39,7 +39,7 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Jo
 	if agentversion.Version(p.Profile.Agent).Lacks(agentversion.KeptAddress) &&
 		(p.Profile.Client != "" || !state.Address.IsValid()) {
 		c.waitForClients(p.Pod.UID)
-		return false, c.reportWaiting(ctx, p, reasonCreating, "the VM cannot keep its address: an agent of Node "+
+		return false, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, "the VM cannot keep its address: an agent of Node "+
 			p.Pod.Spec.NodeName+" is of an earlier release: upgrade the package on its Nomad clients")
 	}
 	pending, err := podaddress.Ask(ctx, c.Kube, pv)
@@ -48,12 +48,12 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Jo
 		return true, admission.SetAddress(job, state.Address)
 	}
 	if !apierrors.IsConflict(err) {
-		c.recordSyncError(p.Pod, err)
+		c.status.RecordSyncError(p.Pod, err)
 	}
 	if state.Refused != "" {
 		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
 	}
-	return false, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, pending))
+	return false, errors.Join(err, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, pending))
 }
 
 // keptAddress returns the address that a VM was admitted with. Without a job, only the pod's status has it.

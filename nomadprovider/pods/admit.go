@@ -4,6 +4,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 )
 
 // Like the kubelet (pkg/kubelet/lifecycle/predicate.go), this package rejects a pod whose host port is in use. The
@@ -16,9 +18,8 @@ const (
 	// byHostPort is the name of the informer index that finds pods by host port.
 	byHostPort = "hostPort"
 
-	// The reason and the message with which the kubelet rejects a pod whose host port is in use.
-	reasonNodePorts = "NodePorts"
-	messagePorts    = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
+	// messagePorts is the message with which the kubelet rejects a pod whose host port is in use.
+	messagePorts = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
 )
 
 // hostPorts returns the keys of a pod in the index byHostPort.
@@ -39,8 +40,8 @@ func (c *Controller) portsTaken(pod *corev1.Pod) bool {
 			if other.UID == pod.UID || other.Spec.NodeName != pod.Spec.NodeName || finished(other) {
 				continue
 			}
-			reason := rejection(&other.Status)
-			mayStart := reason == "" || reason == reasonNodePorts
+			reason := status.Rejection(&other.Status)
+			mayStart := reason == "" || reason == pass.ReasonNodePorts
 			if _, registered := c.jobs.Get(other.UID); registered || mayStart && createdBefore(other, pod) {
 				return true
 			}

@@ -28,7 +28,7 @@ type jobRecord struct {
 
 // loadRecord reads the record of a job once. That costs a request only for the job of an earlier release.
 func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs.Job) error {
-	if r := c.admissions.get(pod.UID); r.known && r.job == job.CreateIndex {
+	if r := c.admissions.Get(pod.UID); r.known && r.job == job.CreateIndex {
 		return nil
 	}
 	r, err := admission.Parse(job.Admission)
@@ -41,7 +41,7 @@ func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs
 	}
 	switch {
 	case err == nil:
-		c.admissions.swap(pod.UID, jobRecord{r, job.CreateIndex, true})
+		c.admissions.Swap(pod.UID, jobRecord{r, job.CreateIndex, true})
 	case !connect.NotFound(err) || pod.DeletionTimestamp == nil && !finished(pod): // nothing is left to keep up
 		return fmt.Errorf("read job %s: %w", job.ID, err)
 	}
@@ -51,7 +51,7 @@ func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs
 // admitted returns what a pod was admitted with, or what it would be admitted with now. The latter also applies to the
 // job of an earlier release before its first pass.
 func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record {
-	last := c.admissions.get(pod.UID) // its job may have been purged
+	last := c.admissions.Get(pod.UID) // its job may have been purged
 	if last.known && last.job == job.CreateIndex {
 		return last.Record
 	}
@@ -66,7 +66,7 @@ func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record 
 
 // recordIgnored records an event for each change of annotations that has no effect.
 func (c *Controller) recordIgnored(p *pass.Pass) {
-	seen := c.annotated.swap(p.Pod.UID, annotations.Free.Replace(p.Current.Annotations, nil))
+	seen := c.annotated.Swap(p.Pod.UID, annotations.Free.Replace(p.Current.Annotations, nil))
 	if names := p.Admitted.Ignored(p.Current, seen); len(names) > 0 {
 		c.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, reasonIgnored,
 			"The change of %s has no effect on this pod: recreate the pod", pass.Truncate(strings.Join(names, ", "), 800))

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -44,7 +45,7 @@ func TestClaimIsAwaited(t *testing.T) {
 	}
 	step()
 	r.wantEvent(`Warning FailedMount persistentvolumeclaim "data" not found`)
-	if w := r.read(pod).Status.ContainerStatuses[0].State.Waiting; w.Reason != reasonCreating ||
+	if w := r.read(pod).Status.ContainerStatuses[0].State.Waiting; w.Reason != pass.ReasonCreating ||
 		!strings.Contains(w.Message, "not found") {
 		t.Errorf("%+v", w)
 	}

@@ -41,6 +41,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -117,6 +118,7 @@ type Controller struct {
 	sent       podagents.Sent
 	queue      workqueue.TypedRateLimitingInterface[types.UID]
 	jobs       *jobs.Jobs
+	status     *status.Writer
 	objects    *projection.Objects
 	writer     *projection.Writer
 	probes     *probeMetrics
@@ -178,7 +180,7 @@ func New(o Options) *Controller {
 	var indexers []cache.Indexer
 	for _, n := range o.Nodes {
 		c.nodes[n.Name()] = n
-		initMetrics(c.virtualNode(n.Name()))
+		status.InitMetrics(c.virtualNode(n.Name()))
 		if ns := n.Profile().Namespace; !slices.Contains(c.namespaces, ns) {
 			c.namespaces = append(c.namespaces, ns)
 		}
@@ -191,6 +193,10 @@ func New(o Options) *Controller {
 	c.jobs = jobs.New(jobCache, o.Nomad, o.Cluster, o.Fleet, o.Log, func(uid types.UID, e allocs.Entry) bool {
 		return c.claims.AnchorsClient(uid, e)
 	})
+	c.status = &status.Writer{
+		AsNode: o.AsNode, APIServer: o.APIServer, Cluster: o.Cluster, Clock: o.Clock, Recorder: o.Recorder, Once: c.once,
+		NomadAddress: o.Nomad.Address(), Pod: c.pod, VirtualNode: c.virtualNode,
+	}
 	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
 	c.claims = c.newKeeper()
 	c.Ledger.Foreign, c.Ledger.Exists = c.claims.Foreign, func(uid types.UID) bool { return c.pod(uid) != nil }
@@ -316,7 +322,7 @@ func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Alloc
 		return nil, nil, fmt.Errorf("pod %s/%s is not on node %s", namespace, name, node)
 	}
 	pod := *cached
-	pod.Status = *cmp.Or(c.statuses.get(pod.UID), &pod.Status)
+	pod.Status = *cmp.Or(c.status.Latest(pod.UID), &pod.Status)
 	entry, _ := c.jobs.Get(pod.UID)
 	return &pod, pass.PodAlloc(&pod, entry), nil
 }

@@ -36,7 +36,7 @@ func (c *Controller) terminate(ctx context.Context, p *pass.Pass) (time.Duration
 	if _, delay, _ := p.StatusView(); delay > 0 {
 		return sooner(requeueAfter, delay), err
 	}
-	return requeueAfter, errors.Join(err, c.patchStatus(ctx, p, status))
+	return requeueAfter, errors.Join(err, c.status.Patch(ctx, p, status))
 }
 
 // terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So
@@ -58,13 +58,13 @@ func (c *Controller) removePod(ctx context.Context, p *pass.Pass, last corev1.Po
 	if last.Phase != corev1.PodSucceeded && last.Phase != corev1.PodFailed {
 		last = translate.FinalStatus(pod, last, p.Facts())
 	}
-	if err := c.patchStatus(ctx, p, last); err != nil {
+	if err := c.status.Patch(ctx, p, last); err != nil {
 		return err
 	}
 	if !c.claims.Mounts.Unmounted(pod.UID, p.Entry) {
 		return nil
 	}
-	return c.deletePod(ctx, pod, new(int64(0)))
+	return c.status.DeletePod(ctx, pod, new(int64(0)))
 }
 
 // deletion is what [Controller.cleanUp] needs to know of a pod whose deletion the watch has reported.
@@ -77,7 +77,7 @@ type deletion struct {
 func (c *Controller) markDeleted(pod *corev1.Pod) {
 	namespace := c.profile(pod).Namespace
 	c.expectNoJob(pod.UID, namespace)
-	c.deletions.swap(pod.UID, deletion{
+	c.deletions.Swap(pod.UID, deletion{
 		deleted: true, forced: pass.DeletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
 		namespace: namespace, driver: c.driver(pod), pod: pod,
 	})
@@ -87,7 +87,7 @@ func (c *Controller) markDeleted(pod *corev1.Pod) {
 func (c *Controller) cleanUp(
 	ctx context.Context, uid types.UID, entry allocs.Entry, registered bool,
 ) (time.Duration, error) {
-	s := c.deletions.get(uid)
+	s := c.deletions.Get(uid)
 	if !registered && len(entry.Ephemeral) == 0 {
 		if _, held := c.Ledger.Get(uid); held {
 			c.objects.Release(uid)
@@ -172,7 +172,7 @@ func (c *Controller) findLeftoverVariables(ctx context.Context) error {
 			if !ok || registered || len(entry.Ephemeral) > 0 || c.pod(uid) != nil {
 				continue
 			}
-			c.deletions.update(uid, func(s *deletion) {
+			c.deletions.Update(uid, func(s *deletion) {
 				s.deleted, s.namespace = true, namespace
 				s.hadEphemeral = s.hadEphemeral || ephemeral != ""
 			})

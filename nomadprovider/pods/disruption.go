@@ -3,14 +3,11 @@ package pods
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
@@ -25,7 +22,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 		}
 	}
 	p.Disrupted = true
-	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Disruption = d })
+	c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Disruption = d })
 	if p.Marks.Disruption != d && p.Pod.Status.Reason != d.Reason {
 		c.Recorder.Event(p.Pod, corev1.EventTypeWarning, d.Reason, d.Message)
 	}
@@ -40,7 +37,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 	// If a lost client returns, its evicted pods end like any deleted pod.
 	orderly := d.Reason == pass.ReasonClientLost && !urgent && !p.Alloc.ClientTerminalStatus() &&
 		p.Alloc.DesiredStatus == api.AllocDesiredStatusRun && p.Replacement() == nil
-	err := c.patchStatus(ctx, p, status)
+	err := c.status.Patch(ctx, p, status)
 	if !orderly { // even if the API server is unreachable, because Nomad may be starting a second copy
 		err = errors.Join(err, c.jobs.Stop(ctx, p.Entry.Job))
 	}
@@ -49,7 +46,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 	}
 	switch {
 	case d.Deletes() && p.Pod.DeletionTimestamp == nil:
-		return 0, c.deletePod(ctx, p.Pod, nil)
+		return 0, c.status.DeletePod(ctx, p.Pod, nil)
 	case len(liveAll(p.Entry)) == 0 || c.endOverdue(ctx, p):
 		marked := *p.Pod
 		marked.Status = status
@@ -61,7 +58,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 			}
 			return 0, c.removePod(ctx, p, last)
 		}
-		err := c.patchStatus(ctx, p, last)
+		err := c.status.Patch(ctx, p, last)
 		if err == nil && d.Reason == pass.ReasonEvicted {
 			c.jobs.FreeDisk(ctx, p.Alloc)
 		}
@@ -75,15 +72,4 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 		return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(p.Pod.UID, evictionGrace).at)
 	}
 	return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(p.Pod.UID, podview.GracePeriod(p.Pod)).killAt())
-}
-
-// deletePod deletes a pod. With a nil grace, the pod becomes Terminating for its own grace period.
-func (c *Controller) deletePod(ctx context.Context, pod *corev1.Pod, grace *int64) error {
-	err := c.AsNode[pod.Spec.NodeName].CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
-		GracePeriodSeconds: grace, Preconditions: &metav1.Preconditions{UID: &pod.UID},
-	})
-	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		return fmt.Errorf("remove pod %s/%s: %w", pod.Namespace, pod.Name, err)
-	}
-	return nil
 }

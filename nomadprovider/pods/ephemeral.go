@@ -26,8 +26,7 @@ import (
 //   - It keeps the stopped job until the pod is deleted, because purging a job deletes its logs.
 
 const (
-	reasonCreating = "ContainerCreating"
-	reasonUnknown  = "ContainerStatusUnknown"
+	reasonUnknown = "ContainerStatusUnknown"
 	// exitCannotRun is the kubelet's exit code for a container that could not be started.
 	exitCannotRun = 128
 )
@@ -51,7 +50,7 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAf
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 		status := *p.Pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.Pod, p.Facts())
-		errs = append(errs, c.patchStatus(ctx, p, status))
+		errs = append(errs, c.status.Patch(ctx, p, status))
 	}
 	return requeueAfter, errors.Join(errs...)
 }
@@ -75,7 +74,7 @@ func (c *Controller) syncEphemeralContainer(
 	case !registered:
 		f.State, err = c.startEphemeral(ctx, p, ec)
 	case f.Alloc == nil && job.Unplaced != "":
-		f.State = waitingFor(reasonCreating, "no Nomad client can run the container: "+job.Unplaced)
+		f.State = waitingFor(pass.ReasonCreating, "no Nomad client can run the container: "+job.Unplaced)
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus() && podview.Untouched(f.Alloc) && status.ContainerID == "":
 		f.FailedStarts, requeueAfter, err = c.recreateEphemeral(ctx, p, job)
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus():
@@ -97,7 +96,7 @@ func (c *Controller) endEphemeral(ctx context.Context, p *pass.Pass, job allocs.
 	if left := live(job); len(left) > 0 && p.Pod.Status.Reason == pass.ReasonEvicted {
 		return c.killAt(ctx, p.Driver, left[0], c.endBy(p.Pod.UID, evictionGrace).at)
 	}
-	end := c.endings.get(p.Pod.UID).at // if the period begins later in this pass, the pod is requeued at its end
+	end := c.endings.Get(p.Pod.UID).at // if the period begins later in this pass, the pod is requeued at its end
 	if left := live(job); len(left) > 0 && p.Pod.DeletionTimestamp != nil && !end.IsZero() {
 		return c.killAt(ctx, p.Driver, left[0], end)
 	}
@@ -130,11 +129,11 @@ func (c *Controller) startEphemeral(
 	ctx context.Context, p *pass.Pass, ec *corev1.EphemeralContainer,
 ) (state corev1.ContainerState, err error) {
 	if !p.AnyStarted() { // the container joins the pod's namespaces
-		return waitingFor(reasonCreating, "no container of the pod has started yet"), nil
+		return waitingFor(pass.ReasonCreating, "no container of the pod has started yet"), nil
 	}
 	if target := ec.TargetContainerName; target != "" {
 		if !slices.ContainsFunc(runningContainers(p), func(r Run) bool { return r.Container == target }) {
-			return waitingFor(reasonCreating, fmt.Sprintf("target container %q is not running", target)), nil
+			return waitingFor(pass.ReasonCreating, fmt.Sprintf("target container %q is not running", target)), nil
 		}
 	}
 	in, ready, err := c.inputs(p)
@@ -161,9 +160,9 @@ func (c *Controller) startEphemeral(
 	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	switch {
 	case created:
-		c.recordApproximations(p.Pod, id, result.Notes)
+		c.status.RecordApproximations(p.Pod, id, result.Notes)
 	case jobs.Rejected(err):
-		state = c.failEphemeral(p.Pod, ec.Name, reasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
+		state = c.failEphemeral(p.Pod, ec.Name, pass.ReasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
 		return state, c.jobs.DeleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
 	case err != nil:
 		return state, fmt.Errorf("register job %s: %w", id, err)
@@ -180,11 +179,11 @@ func (c *Controller) ephemeralStartError(pod *corev1.Pod, name string, err error
 	var large *projection.TooLargeError
 	switch {
 	case errors.As(err, &rejected):
-		return c.failEphemeral(pod, name, reasonUnsupported, rejected.Error()), nil
+		return c.failEphemeral(pod, name, pass.ReasonUnsupported, rejected.Error()), nil
 	case errors.As(err, &large):
-		return c.failEphemeral(pod, name, reasonTooLarge, large.Error()), nil
+		return c.failEphemeral(pod, name, pass.ReasonTooLarge, large.Error()), nil
 	case errors.As(err, &missing):
-		state := waitingFor(reasonConfigError, missing.Error())
+		state := waitingFor(pass.ReasonConfigError, missing.Error())
 		if old := translate.EphemeralStatus(pod, name).State.Waiting; old == nil || *old != *state.Waiting {
 			c.Recorder.Event(pod, corev1.EventTypeWarning, "Failed", "Error: "+missing.Error())
 		}

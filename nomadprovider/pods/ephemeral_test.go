@@ -188,7 +188,7 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 	}{
 		"unsupported": {func(_ *corev1.Pod, ec *corev1.EphemeralContainer) {
 			ec.SecurityContext = &corev1.SecurityContext{Privileged: new(true)}
-		}, 0, "", reasonUnsupported},
+		}, 0, "", pass.ReasonUnsupported},
 		"rejected":  {nil, http.StatusInternalServerError, "1 error occurred: * no", "NomadRejectedJob"},
 		"no leader": {nil, http.StatusInternalServerError, "No cluster leader", ""},
 		"denied":    {nil, http.StatusForbidden, "Permission denied", ""},
@@ -322,7 +322,7 @@ func TestEphemeralOfAFailedPod(t *testing.T) {
 	r := newFixture(t)
 	pod := r.createWithEphemeral(nil)
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "running", running(0, epoch)))
-	if err := r.fail(ctx, r.unregistered(pod), pass.Because(pass.ReasonReplaced, "x")); err != nil {
+	if err := r.status.Fail(ctx, r.unregistered(pod), pass.Because(pass.ReasonReplaced, "x")); err != nil {
 		t.Fatal(err)
 	}
 	pod = r.read(pod)

@@ -18,6 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -133,7 +134,7 @@ func (c *Controller) sendFiles(
 	var has bool
 	var was files
 	c.sent.Update(p.Pod.UID, target, func(r *podagents.Record) {
-		was = c.files.update(p.Pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
+		was = c.files.Update(p.Pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
 		has = r.Files
 	})
 	if has && was.stamp.Sum == sum && p.Containers.AliasMissed() <= was.aliasMissed {
@@ -173,13 +174,13 @@ func (c *Controller) sendVMFiles(
 	var ctx context.Context
 	var cancel context.CancelFunc
 	c.markDirty(pod.UID) // keep checking until the agent has these files
-	c.files.update(pod.UID, func(f *files) {
+	c.files.Update(pod.UID, func(f *files) {
 		wait = max(0, f.retryAt.Sub(c.Clock.Now()))
 		if wait == 0 && f.cancel == nil {
 			ctx, cancel = context.WithCancel(c.runCtx)
 			f.cancel = cancel
 			if hasImage {
-				c.marks.update(pod.UID, func(m *pass.Marks) { m.Image = cmp.Or(m.Image, translate.ImageFetching()) })
+				c.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = cmp.Or(m.Image, translate.ImageFetching()) })
 			}
 		}
 	})
@@ -197,26 +198,26 @@ func (c *Controller) sendVMFiles(
 // filesSent records the result of sending files. It returns the retry delay after a failure, or else 0.
 func (c *Controller) filesSent(pod *corev1.Pod, alloc string, sent files, err error) (wait time.Duration) {
 	if err == nil && c.driver(pod) == translate.DriverQemu {
-		c.reach(pod.UID, podHasImage)
+		c.status.Reach(pod.UID, status.PodHasImage)
 	}
 	if err == nil {
 		c.sent.Update(pod.UID, alloc, func(r *podagents.Record) {
 			r.Files = true
-			c.marks.update(pod.UID, func(m *pass.Marks) { m.Image = nil })
-			c.files.swap(pod.UID, sent)
+			c.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = nil })
+			c.files.Swap(pod.UID, sent)
 		})
 		return 0
 	}
-	failures, wait := c.files.get(pod.UID).failures, filesRetry
+	failures, wait := c.files.Get(pod.UID).failures, filesRetry
 	if answer, ok := errors.AsType[*agents.Error](err); ok && answer.Status == agentapi.StatusNoImage {
 		failures++
 		waiting := translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(failures))
-		c.marks.update(pod.UID, func(m *pass.Marks) { m.Image = waiting })
+		c.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = waiting })
 		wait = podtime.Backoff(failures + 1) // the kubelet's image pull back-off
 	} else {
 		c.once.FailedMount(pod, "write the pod's volumes: "+err.Error())
 	}
-	c.files.update(pod.UID, func(f *files) { f.failures, f.cancel, f.retryAt = failures, nil, c.Clock.Now().Add(wait) })
+	c.files.Update(pod.UID, func(f *files) { f.failures, f.cancel, f.retryAt = failures, nil, c.Clock.Now().Add(wait) })
 	c.markDirty(pod.UID)
 	return wait
 }

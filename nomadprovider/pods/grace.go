@@ -56,7 +56,7 @@ func (e ending) killAt() time.Time {
 
 // endBy begins or shortens the controller's view of a pod's grace period.
 func (c *Controller) endBy(uid types.UID, grace time.Duration) ending {
-	return c.endings.update(uid, func(e *ending) { e.at = podtime.Earlier(e.at, c.Clock.Now().Add(grace)) })
+	return c.endings.Update(uid, func(e *ending) { e.at = podtime.Earlier(e.at, c.Clock.Now().Add(grace)) })
 }
 
 // askAgent tells the agent a pod's grace period, unless it has that or a shorter one.
@@ -65,7 +65,7 @@ func (c *Controller) askAgent(ctx context.Context, uid types.UID, p agents.Pod, 
 		return nil
 	}
 	// An agent of an earlier release forgets the period when it restarts.
-	err := c.agents.Stop(ctx, p, podtime.Earlier(c.endings.get(uid).at, c.Clock.Now().Add(grace)))
+	err := c.agents.Stop(ctx, p, podtime.Earlier(c.endings.Get(uid).at, c.Clock.Now().Add(grace)))
 	if err != nil {
 		returns := c.agentMayReturn(p.Client, err)
 		c.sent.Update(uid, p.Allocation, func(r *podagents.Record) {
@@ -77,7 +77,7 @@ func (c *Controller) askAgent(ctx context.Context, uid types.UID, p agents.Pod, 
 	}
 	c.sent.Update(uid, p.Allocation, func(r *podagents.Record) { r.Stop = podagents.Stop{Grace: grace} })
 	c.endBy(uid, grace)
-	c.endings.update(uid, func(e *ending) { e.byAgent = true })
+	c.endings.Update(uid, func(e *ending) { e.byAgent = true })
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time
 
 // timeForAgent returns how long the controller leaves a pod's containers to the agent, if there is a limit.
 func (c *Controller) timeForAgent(p *pass.Pass) (left time.Duration, limited bool) {
-	if e := c.endings.get(p.Pod.UID); e.byAgent {
+	if e := c.endings.Get(p.Pod.UID); e.byAgent {
 		return e.at.Sub(c.Clock.Now()) + agentOvertime + c.claims.TimeToRelease(p.Pod.UID), true
 	}
 	if pass.DeletedByForce(p.Pod) { // as in [Controller.endForced], although a finalizer keeps the pod
@@ -167,7 +167,7 @@ func (c *Controller) endForced(ctx context.Context, uid types.UID, entry allocs.
 		c.Log.Debug("stopping a deleted pod through the agent failed", "pod", uid, "error", err)
 		return 0
 	}
-	return c.endings.get(uid).at.Sub(c.Clock.Now()) + agentOvertime
+	return c.endings.Get(uid).at.Sub(c.Clock.Now()) + agentOvertime
 }
 
 // killForced kills what is left of a pod that was deleted by force, after Nomad has had time to send the stop signal.

@@ -34,8 +34,8 @@ func (c *Controller) reserveGrowth(
 	if amount == held {
 		return held, 0, c.releaseGrowth(ctx, p)
 	}
-	g, entry := c.growths.get(p.Pod.UID), p.Entry.Ephemeral[podsize.GrowthName]
-	defer func() { c.growths.swap(p.Pod.UID, g) }()
+	g, entry := c.growths.Get(p.Pod.UID), p.Entry.Ephemeral[podsize.GrowthName]
+	defer func() { c.growths.Swap(p.Pod.UID, g) }()
 	for _, a := range live(entry) {
 		if a.DesiredStatus != api.AllocDesiredStatusRun || a.NodeID != p.Alloc.NodeID || entry.Job.Stopped {
 			continue
@@ -77,7 +77,7 @@ func (c *Controller) releaseUnusedGrowth(ctx context.Context, p *pass.Pass) erro
 
 // releaseGrowth stops the job. It is purged with the pod's.
 func (c *Controller) releaseGrowth(ctx context.Context, p *pass.Pass) error {
-	c.growths.forget(p.Pod.UID)
+	c.growths.Forget(p.Pod.UID)
 	if entry := p.Entry.Ephemeral[podsize.GrowthName]; entry.Job.ID != "" {
 		return c.jobs.Stop(ctx, entry.Job)
 	}
@@ -89,5 +89,5 @@ func (c *Controller) growthDelay(p *pass.Pass) time.Duration {
 	if p.Resize.Pending == "" {
 		return 0
 	}
-	return max(0, c.growths.get(p.Pod.UID).at.Add(growthPatience).Sub(p.Now))
+	return max(0, c.growths.Get(p.Pod.UID).at.Add(growthPatience).Sub(p.Now))
 }

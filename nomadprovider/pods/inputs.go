@@ -22,5 +22,5 @@ func (c *Controller) awaitImage(p *pass.Pass, name string) *corev1.ContainerStat
 	if waiting := pass.Held(start); waiting != nil {
 		return waiting
 	}
-	return &corev1.ContainerStateWaiting{Reason: reasonCreating}
+	return &corev1.ContainerStateWaiting{Reason: pass.ReasonCreating}
 }

@@ -126,7 +126,7 @@ func (c *Controller) endMissed(left []*api.Allocation) bool {
 // A client that learns late of the job's stop restarts a container. So the agent must first prevent that, and only
 // its records in a later pass count.
 func (c *Controller) endOverdue(ctx context.Context, p *pass.Pass) bool {
-	e, left := c.endings.get(p.Pod.UID), liveAll(p.Entry)
+	e, left := c.endings.Get(p.Pod.UID), liveAll(p.Entry)
 	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.endMissed(left) {
 		return false
 	}
@@ -139,7 +139,7 @@ func (c *Controller) endOverdue(ctx context.Context, p *pass.Pass) bool {
 			return false
 		}
 	}
-	c.endings.update(p.Pod.UID, func(e *ending) { e.blocked = true })
+	c.endings.Update(p.Pod.UID, func(e *ending) { e.blocked = true })
 	return false
 }
 

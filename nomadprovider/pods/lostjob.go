@@ -79,7 +79,7 @@ func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, 
 	if p.Pod.DeletionTimestamp != nil {
 		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
 	}
-	return 0, c.fail(ctx, p, pass.Because(pass.ReasonLost, message))
+	return 0, c.status.Fail(ctx, p, pass.Because(pass.ReasonLost, message))
 }
 
 // stopLost makes the agent of a client stop the containers of a pod, and reports whether they have ended.
@@ -88,7 +88,7 @@ func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message
 	if len(runs) == 0 {
 		return true, nil
 	}
-	if err := c.patchStatus(ctx, p, translate.DisruptedStatus(p.Pod, pass.ReasonLost, message, p.Now)); err != nil {
+	if err := c.status.Patch(ctx, p, translate.DisruptedStatus(p.Pod, pass.ReasonLost, message, p.Now)); err != nil {
 		return false, err
 	}
 	for name, allocation := range allocationsOf(p.Pod) {
@@ -100,7 +100,7 @@ func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message
 			return false, fmt.Errorf("stop allocation %s: %w", to.Allocation, err)
 		}
 	}
-	l := c.lostJobs.update(p.Pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.Now) })
+	l := c.lostJobs.Update(p.Pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.Now) })
 	// The report of a start may be on its way.
 	return p.Now.Sub(l.blocked) >= lostRetry && !(podview.Activity{Runs: runs, Current: true}).MayRun(), nil
 }
@@ -122,15 +122,15 @@ func (c *Controller) awaitLost(ctx context.Context, p *pass.Pass, id, message st
 			"good, run: %s", client.Name, fleet.DeclareGone(client.ID))
 	}
 	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
-	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(p.Pod, p.Now)); err != nil {
+	if err := c.status.Patch(ctx, p, translate.DisconnectedStatus(p.Pod, p.Now)); err != nil {
 		return 0, err
 	}
 	if !fleet.Unreachable(client) { // for the pod, it is the same
-		l := c.lostJobs.update(p.Pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.Now) })
+		l := c.lostJobs.Update(p.Pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.Now) })
 		client.Status, client.StatusSince = api.NodeStatusDown, l.silent
 	}
 	if _, due := c.evictionDue(p, client); due {
-		return lostRetry, c.deletePod(ctx, p.Pod, nil)
+		return lostRetry, c.status.DeletePod(ctx, p.Pod, nil)
 	}
 	return lostRetry, nil
 }
@@ -175,7 +175,7 @@ func (c *Controller) clientsOfLost(pod *corev1.Pod) (ids []string) {
 			ids = append(ids, h.Client)
 		}
 	}
-	return c.lostJobs.update(pod.UID, func(l *lostJob) {
+	return c.lostJobs.Update(pod.UID, func(l *lostJob) {
 		if len(ids) > 0 { // otherwise, they may have been purged
 			l.clients = ids
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -48,8 +49,8 @@ func (c *Controller) readOutput(ctx context.Context, p *pass.Pass, k *podview.Co
 	}
 	if err == nil {
 		output := podview.Output{Started: exit.Started, Text: lastLines([]byte(fromLog + fromQemu))}
-		p.SetOutputs(with(p.Seen.Outputs, k.Task, output))
-		c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Outputs = p.Seen.Outputs })
+		p.SetOutputs(perpod.With(p.Seen.Outputs, k.Task, output))
+		c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Outputs = p.Seen.Outputs })
 	}
 	return err
 }

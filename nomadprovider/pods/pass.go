@@ -15,7 +15,7 @@ import (
 // observe reads all that a pass needs. It writes nothing, so any goroutine may call it.
 func (c *Controller) observe(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass.Pass {
 	p := pass.New(pod, entry, registered, c.admitted(pod, entry.Job), c.profile(pod))
-	p.Now, p.Marks = c.Clock.Now(), c.marks.get(pod.UID)
+	p.Now, p.Marks = c.Clock.Now(), c.marks.Get(pod.UID)
 	if a := p.Alloc; a != nil { // before the records, so that those of a connected agent are current
 		p.Client = pass.Client{ExpectsAgent: c.expectsAgent(a.NodeID), Connected: c.Fleet.AgentConnected(a.NodeID)}
 		p.Client.ClientInfo, p.Client.Gone = c.Fleet.Client(a.NodeID)
@@ -36,7 +36,7 @@ func (c *Controller) remember(p *pass.Pass) (requeueAfter time.Duration) {
 	exit := p.ExitPendingSince()
 	unrecorded, left := p.UnrecordedSince()
 	if !exit.Equal(p.Marks.ExitPending) || !unrecorded.Equal(p.Marks.Unrecorded) {
-		c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.ExitPending, m.Unrecorded = exit, unrecorded })
+		c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.ExitPending, m.Unrecorded = exit, unrecorded })
 	}
 	return max(left, 0)
 }

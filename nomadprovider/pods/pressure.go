@@ -23,11 +23,11 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 		HasNode: func() bool { return slices.ContainsFunc(c.Nodes, func(n Node) bool { return c.represents(n, client) }) },
 		Free:    c.jobs.FreeDisk, Relieved: c.RequeueWaiting,
 		Evict: func(uid types.UID, message string) {
-			c.marks.update(uid, func(m *pass.Marks) { m.Shortage = message })
+			c.marks.Update(uid, func(m *pass.Marks) { m.Shortage = message })
 			c.enqueue(uid)
 		},
 		Evicted: func(pod *corev1.Pod) bool {
-			m := c.marks.get(pod.UID)
+			m := c.marks.Get(pod.UID)
 			return pod.Status.Reason == pass.ReasonEvicted || m.Shortage != "" || m.Disruption.Reason == pass.ReasonEvicted
 		},
 	}

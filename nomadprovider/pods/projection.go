@@ -21,7 +21,7 @@ type projected struct {
 }
 
 func (c *Controller) markDirty(uid types.UID) {
-	c.projections.update(uid, func(s *projected) { s.dirty = true })
+	c.projections.Update(uid, func(s *projected) { s.dirty = true })
 }
 
 // syncProjection updates the Nomad Variable and the volume files of a running pod. It does this only in these cases:
@@ -31,11 +31,11 @@ func (c *Controller) markDirty(uid types.UID) {
 //   - The agent needs the files, for example because it has just connected.
 //   - A container waits for a start, and so for the current Services and image.
 func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	defer func(p *pass.Pass) { p.Marks.Image = c.marks.get(p.Pod.UID).Image }(p) // a download may have begun
+	defer func(p *pass.Pass) { p.Marks.Image = c.marks.Get(p.Pod.UID).Image }(p) // a download may have begun
 	p = p.WithAddresses()
 	target := filesTarget(p)
 	var was projected
-	c.projections.update(p.Pod.UID, func(s *projected) { was = *s; s.dirty = false })
+	c.projections.Update(p.Pod.UID, func(s *projected) { was = *s; s.dirty = false })
 	items, left := was.items, max(0, was.refreshAt.Sub(c.Clock.Now()))
 	due := was.dirty || !was.once || !was.refreshAt.IsZero() && left == 0 ||
 		target != "" && (!c.sentTo(p).Files || p.AwaitsInputs()) ||
@@ -101,7 +101,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Dur
 // markProjected records that the pod's Nomad Variable is up to date. `items` lists what the Nomad Variable holds, such
 // as entries of Secrets. The next refresh is due after refreshAfter; 0 schedules no refresh.
 func (c *Controller) markProjected(uid types.UID, items []translate.Item, refreshAfter time.Duration) {
-	c.projections.update(uid, func(s *projected) {
+	c.projections.Update(uid, func(s *projected) {
 		s.once, s.items, s.refreshAt = true, items, time.Time{}
 		if refreshAfter > 0 {
 			s.refreshAt = c.Clock.Now().Add(refreshAfter)

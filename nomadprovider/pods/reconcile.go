@@ -7,27 +7,14 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
-)
-
-// Reasons of events and of failed pods.
-const (
-	reasonUnsupported = "UnsupportedByNomad"
-	reasonTooLarge    = "ProjectionTooLarge"
-	reasonConfigError = "CreateContainerConfigError"
-	reasonUnplaced    = "FailedPlacement"
-	reasonPlaced      = "Placed"
-	reasonApprox      = "Approximated"
-	reasonJobRejected = "NomadRejectedJob"
-	reasonFailedSync  = "FailedSync" // as on a kubelet
 )
 
 // reconcile takes the next step for a pod. If requeueAfter is not 0, the pod needs another pass after that time.
@@ -84,7 +71,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	v := pass.Decide(p)
 	if v.Step != pass.AwaitNode && v.Step != pass.EndLost {
 		if p.Alloc != nil {
-			c.reach(uid, podPlaced)
+			c.status.Reach(uid, status.PodPlaced)
 		}
 		out.add(c.syncEphemeral(ctx, p))
 		out.add(0, c.releaseUnusedGrowth(ctx, p))
@@ -114,7 +101,7 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 	case pass.Withdraw:
 		return 0, c.withdraw(ctx, p, v.Why)
 	case pass.Fail:
-		return 0, c.fail(ctx, p, v.Why)
+		return 0, c.status.Fail(ctx, p, v.Why)
 	}
 	if waits, retryAfter, err := c.awaitClaims(ctx, p, claimsErr); waits {
 		return retryAfter, err
@@ -151,7 +138,7 @@ func (c *Controller) awaitClaims(
 	case podclaims.Later:
 		retryAfter = filesRetry
 	}
-	c.recordSyncError(p.Pod, cmp.Or(err, claimsErr))
+	c.status.RecordSyncError(p.Pod, cmp.Or(err, claimsErr))
 	return true, retryAfter, err
 }
 
@@ -169,7 +156,7 @@ func (c *Controller) run(ctx context.Context, p *pass.Pass) (time.Duration, erro
 // sync brings a pod up to date. It runs all steps even if one fails, and writes the status last, so that no error can
 // hide the state of the containers.
 func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	c.recordPlacement(p)
+	c.status.RecordPlacement(p)
 	var out outcome
 	out.add(c.evaluateAgain(ctx, p))
 	out.add(c.syncSize(ctx, p))
@@ -187,7 +174,7 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 	status := translate.Status(p.Pod, p.Alloc, facts)
 	left, expired := p.ActiveDeadline(&status)
 	if expired != p.Marks.Expired {
-		c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Expired = expired })
+		c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Expired = expired })
 	}
 	out.add(left, nil)
 	out.add(c.sendDeadline(ctx, p, &status), nil)
@@ -196,49 +183,22 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 		// including sidecars and containers that wait to start.
 		out.add(c.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
 	}
-	c.recordSyncError(p.Pod, out.err)
+	c.status.RecordSyncError(p.Pod, out.err)
 
 	// Set a final phase only after all allocations have ended, so that no container is still running.
 	over := len(liveAll(p.Entry)) == 0 && exitPending == 0
 	if over && p.Alloc != nil {
 		status = translate.FinalStatus(p.Pod, status, facts)
 	}
-	switch delay = max(delay, c.reportDelay(p), p.ImageDelay(), c.growthDelay(p)); {
+	switch delay = max(delay, c.status.FirstDelay(p), p.ImageDelay(), c.growthDelay(p)); {
 	case over && expired:
-		return 0, c.fail(ctx, p, pass.DeadlineExceeded)
+		return 0, c.status.Fail(ctx, p, pass.DeadlineExceeded)
 	case delay > 0:
 		out.add(delay, nil)
 	default:
-		out.add(0, c.patchStatus(ctx, p, status))
+		out.add(0, c.status.Patch(ctx, p, status))
 	}
 	return out.requeueAfter, out.err
-}
-
-// recordSyncError records an event for the error of a pass, unless the previous pass had the same error.
-func (c *Controller) recordSyncError(pod *corev1.Pod, err error) {
-	if err == nil {
-		c.once.Clear(pod.UID, podevents.Sync)
-	} else {
-		c.once.Event(pod, podevents.Sync, corev1.EventTypeWarning, reasonFailedSync, err.Error())
-	}
-}
-
-// recordPlacement records a warning event if Nomad cannot place the pod, and again whenever the reason changes. If
-// Nomad places the pod later, recordPlacement records a normal event.
-func (c *Controller) recordPlacement(p *pass.Pass) {
-	reported := "" // the placement failure that the pod's status already shows
-	for _, cond := range p.Pod.Status.Conditions {
-		if cond.Type == translate.ConditionPlaced && cond.Status == corev1.ConditionFalse {
-			reported = cond.Message
-			if p.Alloc != nil {
-				c.Recorder.Eventf(p.Pod, corev1.EventTypeNormal, reasonPlaced, "Nomad placed the pod on client %s",
-					p.Alloc.NodeName)
-			}
-		}
-	}
-	if reason := p.Entry.Unplaced; p.Alloc == nil && reason != "" && reason != reported {
-		c.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, reasonUnplaced, "No Nomad client can run the pod: %s", reason)
-	}
 }
 
 // stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,

@@ -79,11 +79,11 @@ func TestRegisterTrouble(t *testing.T) {
 		r.nomad.answer("PUT jobs", a.status, a.body)
 		r.mustReconcile(pod)
 		s := r.read(pod).Status
-		if s.Phase != corev1.PodFailed || s.Reason != reasonJobRejected || !strings.Contains(s.Message, a.body) {
+		if s.Phase != corev1.PodFailed || s.Reason != pass.ReasonJobRejected || !strings.Contains(s.Message, a.body) {
 			t.Errorf("%v: %s %s %q", a, s.Phase, s.Reason, s.Message)
 		}
-		r.wantEvent("Warning " + reasonJobRejected)
-		if r.starting.len() != 0 {
+		r.wantEvent("Warning " + pass.ReasonJobRejected)
+		if r.memories()["status.starting"].Len() != 0 {
 			t.Errorf("%v: the rejected pod counts as starting", a)
 		}
 	}
@@ -113,7 +113,7 @@ func TestRefuseOrWait(t *testing.T) {
 		}
 	}
 	s := r.read(pod).Status
-	if w := s.ContainerStatuses[0].State.Waiting; s.Phase != corev1.PodPending || w.Reason != reasonConfigError ||
+	if w := s.ContainerStatuses[0].State.Waiting; s.Phase != corev1.PodPending || w.Reason != pass.ReasonConfigError ||
 		w.Message != `configmap "c" not found` {
 		t.Errorf("%+v", s)
 	}
@@ -127,8 +127,8 @@ func TestRefuseOrWait(t *testing.T) {
 		reason string
 	}{
 		{&translate.RejectedError{Rejections: []translate.Rejection{{Field: "spec.x", Reason: "not allowed"}}},
-			reasonUnsupported},
-		{&projection.TooLargeError{Bytes: 70000}, reasonTooLarge},
+			pass.ReasonUnsupported},
+		{&projection.TooLargeError{Bytes: 70000}, pass.ReasonTooLarge},
 	} {
 		r := newFixture(t)
 		pod := r.pod(nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -26,7 +27,7 @@ type retry struct {
 // countFailure returns the back-off of a job after an allocation has failed. It counts each allocation once. If the
 // client is at fault, the back-off does not grow, so that the pod starts soon after the client has recovered.
 func (c *Controller) countFailure(uid types.UID, job, alloc string, clientAtFault bool) retry {
-	r := c.retries.get(uid)[job]
+	r := c.retries.Get(uid)[job]
 	if r.alloc == alloc {
 		return r
 	}
@@ -36,14 +37,14 @@ func (c *Controller) countFailure(uid types.UID, job, alloc string, clientAtFaul
 	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Backoff(0) and Backoff(1) return
 	// no delay, so start with Backoff(2).
 	r = retry{alloc: alloc, failures: r.failures + 1, at: c.Clock.Now().Add(podtime.Backoff(r.failures + 2))}
-	c.retries.swap(uid, with(c.retries.get(uid), job, r))
+	c.retries.Swap(uid, perpod.With(c.retries.Get(uid), job, r))
 	return r
 }
 
 // recreateJob replaces a job that failed to start. It reports the failure in the pod's status, waits for the back-off,
 // and purges the job. Nomad's event for the purge requeues the pod, and the next pass registers a new job.
 func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	c.starting.forget(p.Pod.UID)
+	c.status.EndDelay(p.Pod.UID)
 	r := c.countFailure(p.Pod.UID, p.Entry.Job.ID, p.Alloc.ID, p.Containers.Any((*podview.Container).ClientAtFault))
 	left := r.at.Sub(c.Clock.Now())
 	ended := len(live(p.Entry)) == 0
@@ -54,7 +55,7 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 	}
 	facts := p.Facts()
 	facts.Retrying, facts.FailedStarts = true, uint64(r.failures)
-	if err := c.patchStatus(ctx, p, translate.Status(p.Pod, p.Alloc, facts)); err != nil {
+	if err := c.status.Patch(ctx, p, translate.Status(p.Pod, p.Alloc, facts)); err != nil {
 		return 0, err
 	}
 	if left > 0 {
@@ -63,6 +64,6 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 	if !ended {
 		return 0, nil // the pod is requeued when the allocation ends
 	}
-	c.projections.forget(p.Pod.UID)
+	c.projections.Forget(p.Pod.UID)
 	return 0, c.jobs.Purge(ctx, p.Entry)
 }

@@ -7,17 +7,12 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podsize"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // A resize has two steps. The controller allocates the new size when Nomad has reserved enough; see growth.go. The size
 // then goes to the agent with the inputs of the containers, and the agent reports what they have.
-
-// The kubelet's reasons of events. The others are "Resize" followed by the reason of a condition.
-const reasonResizeStarted, reasonResizeCompleted = "ResizeStarted", "ResizeCompleted"
 
 // syncSize allocates the size in the pod's spec if there is room, and keeps Nomad's reservation as large as needed.
 func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
@@ -29,7 +24,7 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 	}
 	allocate := func(size podsize.Size) pass.AllocatedSize {
 		allocated := pass.AllocatedSize{Size: size, Job: p.Entry.Job.CreateIndex}
-		return c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Size = allocated }).Size
+		return c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Size = allocated }).Size
 	}
 	needed, changed := p.GrowthFor(r.Allocated).Max(p.GrowthFor(r.Actual)), !slices.Equal(wanted, r.Allocated)
 	if changed {
@@ -63,26 +58,4 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 		}
 	}
 	return requeueAfter, err
-}
-
-// resizeEvents returns the events for a change of the conditions of a resize.
-func resizeEvents(old, now *corev1.PodStatus) (out []event) {
-	find := func(s *corev1.PodStatus, t corev1.PodConditionType) (c corev1.PodCondition) {
-		if i := slices.IndexFunc(s.Conditions, func(c corev1.PodCondition) bool { return c.Type == t }); i >= 0 {
-			c = s.Conditions[i]
-		}
-		return c
-	}
-	switch was, is := find(old, corev1.PodResizeInProgress), find(now, corev1.PodResizeInProgress); {
-	case was.Type == "" && is.Type != "":
-		out = append(out, event{corev1.EventTypeNormal, reasonResizeStarted, "Pod resize started"})
-	case was.Type != "" && is.Type == "":
-		out = append(out, event{corev1.EventTypeNormal, reasonResizeCompleted, "Pod resize completed"})
-	}
-	for _, t := range []corev1.PodConditionType{corev1.PodResizePending, corev1.PodResizeInProgress} {
-		if c := find(now, t); c.Reason != "" && c.Reason != find(old, t).Reason {
-			out = append(out, event{corev1.EventTypeWarning, "Resize" + c.Reason, c.Message})
-		}
-	}
-	return out
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 )
 
 // The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
@@ -30,7 +31,7 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 	if state == podview.RepeatFinished {
 		pause = time.Minute // Nomad's report can be late, and a second request would block the tasks for good
 	}
-	if last := c.repeats.get(p.Pod.UID); last.after == first.Run.ID && p.Now.Sub(last.at) < pause {
+	if last := c.repeats.Get(p.Pod.UID); last.after == first.Run.ID && p.Now.Sub(last.at) < pause {
 		return last.at.Add(pause).Sub(p.Now), nil
 	}
 	if state == podview.RepeatFinished {
@@ -42,7 +43,7 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 		}
 	}
 	if err == nil {
-		c.repeats.swap(p.Pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
+		c.repeats.Swap(p.Pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
 	}
 	return pause, err
 }
@@ -50,14 +51,14 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 // restartReplaced sends the stop signal through Nomad to the containers for which the agent asks.
 func (c *Controller) restartReplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	for _, k := range p.Containers {
-		sent := c.replaced.get(p.Pod.UID)
+		sent := c.replaced.Get(p.Pod.UID)
 		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
 			continue
 		}
 		if err := c.jobs.RestartTask(ctx, k); err != nil {
 			return 0, err
 		}
-		c.replaced.swap(p.Pod.UID, with(sent, k.Task, k.Run.ID))
+		c.replaced.Swap(p.Pod.UID, perpod.With(sent, k.Task, k.Run.ID))
 		c.enqueue(p.Pod.UID) // the states of the others are old by now
 		break
 	}

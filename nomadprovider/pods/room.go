@@ -27,13 +27,13 @@ const holdPoll = 100 * time.Millisecond
 // awaitRoom reports that a pod waits for room on a client.
 func (c *Controller) awaitRoom(ctx context.Context, p *pass.Pass, why string) (time.Duration, error) {
 	c.waitForClients(p.Pod.UID)
-	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonUnplaced,
+	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonUnplaced,
 		"No Nomad client can run the pod: "+why)
 	facts := p.Facts()
 	facts.Unplaced = why // starts the placementTimeout of a burst pod
-	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reasonCreating, Message: why}
+	facts.Waiting = &corev1.ContainerStateWaiting{Reason: pass.ReasonCreating, Message: why}
 	// Try again later, too, because a pod may have left since the pods were counted.
-	return time.Minute, c.patchStatus(ctx, p, translate.Status(p.Pod, nil, facts))
+	return time.Minute, c.status.Patch(ctx, p, translate.Status(p.Pod, nil, facts))
 }
 
 // beyondCapacity names a resource of which a pod requests more than the client of its Node has. kube-scheduler has not
@@ -99,7 +99,7 @@ func (s sharing) avoid(p *pass.Pass, job *api.Job) {
 		return
 	}
 	clients := s.Room.Handovers.Avoid(p.Pod, &p.Profile)
-	s.avoided.swap(p.Pod.UID, &clients)
+	s.avoided.Swap(p.Pod.UID, &clients)
 	for _, id := range clients {
 		job.Constrain(room.Avoiding(id))
 	}
@@ -110,7 +110,7 @@ func (s sharing) compare(pod *corev1.Pod, entry allocs.Entry) (missing []string,
 	if s.Room == nil {
 		return nil, false
 	}
-	profile, avoided := s.profile(pod), s.avoided.get(pod.UID)
+	profile, avoided := s.profile(pod), s.avoided.Get(pod.UID)
 	if missing = s.Room.Handovers.Avoid(pod, &profile); avoided == nil { // the job of an earlier leader or try
 		outdated = avoidsClient(entry)
 	} else {

@@ -71,19 +71,19 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 func (c *Controller) withdraw(ctx context.Context, p *pass.Pass, why pass.Cause) error {
 	job := p.Entry.Job
 	if m, _ := p.LacksMachineType(); m != p.Marks.MachineType {
-		c.marks.update(p.Pod.UID, func(marks *pass.Marks) { marks.MachineType = m })
+		c.marks.Update(p.Pod.UID, func(marks *pass.Marks) { marks.MachineType = m })
 		c.Recorder.Event(p.Pod, corev1.EventTypeNormal, why.Reason, why.Message)
 	}
 	if !p.WithdrawalRecorded() { // a new leader would take the stop for somebody else's, and fail the pod
-		if err := c.patchStatus(ctx, p, p.WithdrawnStatus(why)); err != nil {
+		if err := c.status.Patch(ctx, p, p.WithdrawnStatus(why)); err != nil {
 			return err
 		}
 	}
-	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
+	c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
 	placed, err := c.jobs.StopUnplaced(ctx, job)
 	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
 		return err // two jobs must never run for one pod
 	}
-	c.projections.forget(p.Pod.UID)
+	c.projections.Forget(p.Pod.UID)
 	return c.jobs.Purge(ctx, p.Entry)
 }

@@ -31,10 +31,10 @@ type silence struct {
 // breakSilence makes those attempts. pod can be nil.
 func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev1.Pod, entry allocs.Entry) {
 	if len(entry.Allocs) == 0 || !jobs.Silent(entry.Allocs[0]) {
-		c.silences.forget(uid)
+		c.silences.Forget(uid)
 		return
 	}
-	a, s, now := entry.Allocs[0], c.silences.get(uid), c.Clock.Now()
+	a, s, now := entry.Allocs[0], c.silences.Get(uid), c.Clock.Now()
 	switch {
 	case s.alloc != a.ID:
 		s = silence{a.ID, now, minSilence}
@@ -45,7 +45,7 @@ func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev
 		s.since, s.wait = now, min(2*s.wait, maxSilence)
 		c.jobs.CollectIfSilent(ctx, entry.Job, a)
 	}
-	c.silences.swap(uid, s)
+	c.silences.Swap(uid, s)
 	c.queue.AddAfter(uid, s.wait-now.Sub(s.since))
 }
 

@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
@@ -16,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -31,17 +30,17 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	if c.jobWasRejected(p.Pod) {
 		return 0, nil
 	}
-	c.beginTimeline(p.Pod)
+	c.status.BeginTimeline(p.Pod)
 	if c.portsTaken(p.Pod) {
 		return c.rejectPorts(ctx, p)
 	}
 	if name := string(c.beyondCapacity(p)); name != "" {
-		return 0, c.fail(ctx, p, pass.Because("OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+
+		return 0, c.status.Fail(ctx, p, pass.Because("OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+
 			name+": lower the requests, or remove spec.nodeName"))
 	}
 	if err := c.objects.Admit(c.runCtx, p.Pod); err != nil {
 		c.once.FailedMount(p.Pod, err.Error())
-		return filesRetry, c.reportWaiting(ctx, p, reasonCreating, err.Error())
+		return filesRetry, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, err.Error())
 	}
 	result, ready, err := c.translate(ctx, p)
 	if err != nil {
@@ -56,7 +55,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	holder, verdict := c.claims.Check(forClaims(p))
 	if verdict.Wait {
 		message, retry := c.claims.Wait(forClaims(p), verdict)
-		return retry, c.reportWaiting(ctx, p, reasonCreating, message)
+		return retry, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, message)
 	}
 	if verdict.Other.UID != "" {
 		fleet.Pin(result.Job, verdict.Client)
@@ -69,7 +68,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 		return c.awaitRoom(ctx, p, msg)
 	}
 	sharing{c}.avoid(p, result.Job)
-	c.reach(p.Pod.UID, podTranslated)
+	c.status.Reach(p.Pod.UID, status.PodTranslated)
 	id := *result.Job.ID
 	refreshAfter, err := c.jobs.WriteVariable(ctx, c.writer, namespace, id, p.Pod, result.Items, projection.Fresh)
 	if err != nil {
@@ -80,44 +79,29 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 		c.enqueue(p.Pod.UID)
 		return 0, nil
 	}
-	c.marks.update(p.Pod.UID, func(m *pass.Marks) { m.Registered = c.Clock.Now() })
-	c.starting.swap(p.Pod.UID, struct{}{})
+	c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Registered = c.Clock.Now() })
+	c.status.DelayFirst(p.Pod.UID)
 	c.noteEvaluation(p.Pod.UID)
 	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	if !created {
-		c.avoided.forget(p.Pod.UID) // Nomad may have the job of another try
+		c.avoided.Forget(p.Pod.UID) // Nomad may have the job of another try
 	}
 	switch {
 	case created:
-		c.reach(p.Pod.UID, podRegistered)
+		c.status.Reach(p.Pod.UID, status.PodRegistered)
 		c.markProjected(p.Pod.UID, result.Items, refreshAfter)
 	case jobs.Rejected(err):
 		return 0, c.rejectJob(ctx, p, err)
 	case connect.Denied(err):
 		message := jobs.DeniedMessage(namespace, result.Job)
 		err = fmt.Errorf("register job %s: %s: %w", id, message, err)
-		c.recordSyncError(p.Pod, err)
-		return 0, errors.Join(err, c.reportWaiting(ctx, p, reasonCreating, message))
+		c.status.RecordSyncError(p.Pod, err)
+		return 0, errors.Join(err, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, message))
 	case err != nil:
 		return 0, fmt.Errorf("register job %s: %w", id, err)
 	}
-	c.recordApproximations(p.Pod, id, result.Notes)
+	c.status.RecordApproximations(p.Pod, id, result.Notes)
 	return refreshAfter, nil
-}
-
-// recordApproximations records one event with a list of the pod fields that Nomad can only approximate.
-func (c *Controller) recordApproximations(pod *corev1.Pod, id string, notes []translate.Note) {
-	var parts []string
-	for _, n := range notes {
-		// Skip notes that apply to all pods of a virtual node or RuntimeClass. Otherwise every pod would get an event.
-		if !n.Common {
-			parts = append(parts, n.Field+": "+n.Message)
-		}
-	}
-	if len(parts) > 0 {
-		msg := pass.Truncate(strings.Join(parts, "; "), 900)
-		c.Recorder.Eventf(pod, corev1.EventTypeNormal, reasonApprox, "job %s: %s", id, msg)
-	}
 }
 
 // translate converts the pod to a Nomad job. ready is false until the pod's ConfigMaps, Secrets and claims are cached.
@@ -171,27 +155,20 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass.Pass, err err
 	var excess *limits.Error
 	switch {
 	case errors.As(err, &excess):
-		return c.reject(ctx, p, reasonTooLarge, err.Error())
+		return c.reject(ctx, p, pass.ReasonTooLarge, err.Error())
 	case errors.As(err, &rejected):
-		return c.reject(ctx, p, reasonUnsupported, rejected.Error())
+		return c.reject(ctx, p, pass.ReasonUnsupported, rejected.Error())
 	case errors.As(err, &large):
-		return c.reject(ctx, p, reasonTooLarge, large.Error())
+		return c.reject(ctx, p, pass.ReasonTooLarge, large.Error())
 	case errors.As(err, &missing):
-		reason := reasonConfigError
+		reason := pass.ReasonConfigError
 		if len(missing.Claims) > 0 {
 			c.once.FailedMount(p.Pod, strings.Join(missing.Claims, "; "))
 		}
 		if len(missing.Messages) == 0 {
-			reason = reasonCreating
+			reason = pass.ReasonCreating
 		}
-		return c.reportWaiting(ctx, p, reason, missing.Error())
+		return c.status.ReportWaiting(ctx, p, reason, missing.Error())
 	}
 	return err
-}
-
-// reportWaiting writes into the pod's status why the pod has no job yet.
-func (c *Controller) reportWaiting(ctx context.Context, p *pass.Pass, reason, message string) error {
-	facts := p.Facts()
-	facts.Waiting = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
-	return c.patchStatus(ctx, p, translate.Status(p.Pod, nil, facts))
 }

@@ -122,7 +122,7 @@ func TestReportTrouble(t *testing.T) {
 			return true, nil, c.err
 		})
 		p := r.unregistered(pod)
-		err := r.patchStatus(ctx, p, translate.Status(pod, nil, p.Facts()))
+		err := r.status.Patch(ctx, p, translate.Status(pod, nil, p.Facts()))
 		if (err != nil) != c.fails {
 			t.Errorf("%v: error %v", c.err, err)
 		}
@@ -251,7 +251,7 @@ func TestFieldsOfOldAPIServers(t *testing.T) {
 		"v1.32.3": {false, false}, "v1.33.4-eks-1": {true, false}, "v1.34.0": {true, true},
 	} {
 		r := newFixture(t)
-		r.APIServer = version.MustParseGeneric(server)
+		r.status.APIServer = version.MustParseGeneric(server)
 		pod := r.pod(func(p *corev1.Pod) { p.Generation = 1 })
 		r.mustSync(pod, entry("running", tasks{"web": running(0, epoch)}))
 		s := r.read(pod).Status

@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // A stray is a container that has outlived its allocation; see [podview.Activity.Strays]. Until the agent has killed
@@ -53,7 +54,7 @@ func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry all
 	if pod == nil {
 		return why
 	}
-	c.recordSyncError(pod, why)
+	c.status.RecordSyncError(pod, why)
 	status := pod.Status.DeepCopy()
 	i := slices.IndexFunc(status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
@@ -62,8 +63,8 @@ func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry all
 		return nil
 	}
 	status.Conditions[i] = corev1.PodCondition{
-		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: reasonFailedSync, Message: why.Error(),
+		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: pass.ReasonFailedSync, Message: why.Error(),
 		LastTransitionTime: metav1.NewTime(c.Clock.Now()), ObservedGeneration: pod.Generation,
 	}
-	return c.patchStatus(ctx, c.observe(pod, entry, true), *status)
+	return c.status.Patch(ctx, c.observe(pod, entry, true), *status)
 }

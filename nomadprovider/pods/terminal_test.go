@@ -34,7 +34,7 @@ func TestPodLeavesWithTerminalPhase(t *testing.T) {
 		"init container":         {combine(deleting(30), withInit), reconcile},
 		"forced":                 {deleting(0), reconcile},
 		"rejected": {deleting(30), func(r *fixture, pod *corev1.Pod) {
-			r.must(0, r.reportWaiting(ctx, r.unregistered(pod), reasonUnsupported, "why"))
+			r.must(0, r.status.ReportWaiting(ctx, r.unregistered(pod), pass.ReasonUnsupported, "why"))
 			r.mustReconcile(pod)
 		}},
 		"no allocation": {deleting(30), terminate(allocs.Entry{Job: podJob()})},

@@ -62,7 +62,7 @@ func (c *Controller) newEvaluation() evaluation {
 }
 
 // noteEvaluation records that a registration asks Nomad to place a job.
-func (c *Controller) noteEvaluation(uid types.UID) { c.evaluations.swap(uid, c.newEvaluation()) }
+func (c *Controller) noteEvaluation(uid types.UID) { c.evaluations.Swap(uid, c.newEvaluation()) }
 
 // evaluateAgain asks Nomad to place the pod's waiting jobs if a client has recovered, or after a long time. A new
 // leader counts its first sight of the clients as a recovery.
@@ -81,7 +81,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAf
 		interval = claimedInterval
 	}
 	now, pause := c.newEvaluation(), interval
-	last := c.evaluations.update(uid, func(e *evaluation) {
+	last := c.evaluations.Update(uid, func(e *evaluation) {
 		if e.at.IsZero() {
 			e.at = now.at
 		}
@@ -100,7 +100,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAf
 			return 0, err
 		}
 	}
-	c.evaluations.swap(uid, now)
+	c.evaluations.Swap(uid, now)
 	return interval, nil
 }
 

@@ -66,7 +66,7 @@ func (c *Controller) awaitClient(ctx context.Context, p *pass.Pass) (time.Durati
 			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
 			p.Alloc.NodeName, fleet.DeclareGone(p.Alloc.NodeID)))
 	}
-	if err := c.patchStatus(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
+	if err := c.status.Patch(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
 		return 0, err
 	}
 	return c.evictWhenDue(ctx, p)

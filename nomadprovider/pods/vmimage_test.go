@@ -29,7 +29,6 @@ func TestVMWaitsForItsDisks(t *testing.T) {
 			t.Errorf("phase %s, %+v; want %s: %s", got.Status.Phase, w, reason, message)
 		}
 	}
-	r.clock.Step(firstReportDelay)
 	r.mustSync(pod, e)
 	if len(r.sent) > 0 {
 		t.Errorf("sent before the network exists: %q", r.sent)

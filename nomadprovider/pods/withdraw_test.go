@@ -54,7 +54,7 @@ func TestNewLeaderFinishesWithdrawal(t *testing.T) {
 			}
 			r.reportStop(pod.UID)
 			if newLeader {
-				r.marks.forget(pod.UID)
+				r.marks.Forget(pod.UID)
 				r.read(pod)
 			}
 			if r.step(pod, stopSecond+" purge") {

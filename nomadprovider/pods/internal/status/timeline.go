@@ -1,4 +1,4 @@
-package pods
+package status
 
 import (
 	"cmp"
@@ -18,21 +18,22 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// milestone is a point that a pod passes while it starts. The time from milestone m to milestone m+1 is called a step.
+// Milestone is a point that a pod passes while it starts. The time from milestone m to milestone m+1 is called a step.
 // startSteps has the names of the steps.
-type milestone int
+type Milestone int
 
+// The milestones, in their order.
 const (
-	podCreated milestone = iota
-	podTranslated
-	podRegistered
-	podPlaced
-	podHasImage
-	podRunning
+	PodCreated Milestone = iota
+	PodTranslated
+	PodRegistered
+	PodPlaced
+	PodHasImage
+	PodRunning
 )
 
 var (
-	startSteps     = [podRunning]string{"wait", "registration", "placement", "image", "start"}
+	startSteps     = [PodRunning]string{"wait", "registration", "placement", "image", "start"}
 	milestoneNames = [...]string{"created", "translated", "registered", "placed", "image ready", "running"}
 )
 
@@ -44,60 +45,60 @@ type timeline struct {
 	// seen is the time of the first reconcile pass.
 	seen time.Time
 	// at[m] is the time when the pod reached milestone m, or zero if the pod has not reached it.
-	at [podRunning + 1]time.Time
+	at [PodRunning + 1]time.Time
 }
 
-// beginTimeline begins measuring a pod's startup time. Only the first call has an effect.
-func (c *Controller) beginTimeline(pod *corev1.Pod) {
-	c.timelines.update(pod.UID, func(t *timeline) {
+// BeginTimeline begins measuring a pod's startup time. Only the first call has an effect.
+func (w *Writer) BeginTimeline(pod *corev1.Pod) {
+	w.timelines.Update(pod.UID, func(t *timeline) {
 		if t.seen.IsZero() {
-			t.pod, t.seen = pod, c.Clock.Now()
+			t.pod, t.seen = pod, w.Clock.Now()
 			// Kubernetes rounds creationTimestamp down to seconds, which would make the startup look slower. So add one
 			// second, but do not go past the current time.
-			t.at[podCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
+			t.at[PodCreated] = earlier(t.seen, pod.CreationTimestamp.Add(time.Second))
 		}
 	})
 }
 
-// reach records when a pod first reaches a milestone.
-func (c *Controller) reach(uid types.UID, m milestone) {
-	c.timelines.update(uid, func(t *timeline) { t.at[m] = cmp.Or(t.at[m], c.Clock.Now()) })
+// Reach records when a pod first reaches a milestone.
+func (w *Writer) Reach(uid types.UID, m Milestone) {
+	w.timelines.Update(uid, func(t *timeline) { t.at[m] = cmp.Or(t.at[m], w.Clock.Now()) })
 }
 
 // takeTimeline returns the timeline of a pod, and makes sure that it is not reported again.
-func (c *Controller) takeTimeline(uid types.UID) (t timeline) {
-	c.timelines.update(uid, func(s *timeline) { t = *s; s.pod = nil })
+func (w *Writer) takeTimeline(uid types.UID) (t timeline) {
+	w.timelines.Update(uid, func(s *timeline) { t = *s; s.pod = nil })
 	return t
 }
 
 // endTimeline exports the metrics and the trace of a pod's start, once the pod is no longer pending.
-func (c *Controller) endTimeline(p *pass.Pass, status *corev1.PodStatus) {
-	// Skip a pod that is being deleted, because Controller.forget exports its trace later.
+func (w *Writer) endTimeline(p *pass.Pass, status *corev1.PodStatus) {
+	// Skip a pod that is being deleted, because Forget exports its trace later.
 	if status.Phase == corev1.PodPending || p.Pod.DeletionTimestamp != nil {
 		return
 	}
-	t, now := c.takeTimeline(p.Pod.UID), c.Clock.Now()
+	t, now := w.takeTimeline(p.Pod.UID), w.Clock.Now()
 	if t.pod == nil {
 		return
 	}
-	if p.Alloc == nil || t.at[podPlaced].IsZero() || !slices.ContainsFunc(status.ContainerStatuses, hasRun) {
-		c.trace(t, cmp.Or(status.Reason, string(status.Phase)))
+	if p.Alloc == nil || t.at[PodPlaced].IsZero() || !slices.ContainsFunc(status.ContainerStatuses, hasRun) {
+		w.trace(t, cmp.Or(status.Reason, string(status.Phase)))
 		return
 	}
 	// Estimate when the images were ready: the time when the pull began, plus the pull's duration.
-	pullBegan := t.at[podPlaced]
+	pullBegan := t.at[PodPlaced]
 	if registered := p.Marks.Registered; registered.After(pullBegan) {
 		pullBegan = registered // the controller has replaced the pod's job, for example after a failed pull
 	}
-	t.at[podHasImage] = cmp.Or(t.at[podHasImage], earlier(now, pullBegan.Add(p.Containers.PullTime(!p.HasInputs()))))
-	t.at[podRunning] = now
-	node := c.virtualNode(p.Pod.Spec.NodeName)
-	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[podCreated]).Seconds())
+	t.at[PodHasImage] = cmp.Or(t.at[PodHasImage], earlier(now, pullBegan.Add(p.Containers.PullTime(!p.HasInputs()))))
+	t.at[PodRunning] = now
+	node := w.VirtualNode(p.Pod.Spec.NodeName)
+	metrics.PodStart.WithLabelValues(node).Observe(now.Sub(t.at[PodCreated]).Seconds())
 	for m, step := range startSteps {
 		t.at[m+1] = cmp.Or(t.at[m+1], t.at[m]) // a milestone can be missing, for example after a lost response
 		metrics.PodStartStep.WithLabelValues(node, step).Observe(t.at[m+1].Sub(t.at[m]).Seconds())
 	}
-	c.trace(t, "", attribute.String("nomad.allocation.id", p.Alloc.ID), attribute.String("nomad.client", p.Alloc.NodeName))
+	w.trace(t, "", attribute.String("nomad.allocation.id", p.Alloc.ID), attribute.String("nomad.client", p.Alloc.NodeName))
 }
 
 func hasRun(s corev1.ContainerStatus) bool {
@@ -114,12 +115,12 @@ func earlier(a, b time.Time) time.Time {
 }
 
 // trace exports one span for the start of a pod, with a child for each step. failure is empty if the pod has started.
-func (c *Controller) trace(t timeline, failure string, more ...attribute.KeyValue) {
+func (w *Writer) trace(t timeline, failure string, more ...attribute.KeyValue) {
 	if t.pod == nil {
 		return
 	}
-	tracer, end := otel.Tracer("nomad-kubelet"), cmp.Or(t.at[podRunning], c.Clock.Now())
-	ctx, root := tracer.Start(context.Background(), "start pod", trace.WithTimestamp(t.at[podCreated]))
+	tracer, end := otel.Tracer("nomad-kubelet"), cmp.Or(t.at[PodRunning], w.Clock.Now())
+	ctx, root := tracer.Start(context.Background(), "start pod", trace.WithTimestamp(t.at[PodCreated]))
 	defer root.End(trace.WithTimestamp(end))
 	if !root.IsRecording() {
 		return
@@ -127,7 +128,7 @@ func (c *Controller) trace(t timeline, failure string, more ...attribute.KeyValu
 	root.SetAttributes(append(more,
 		attribute.String("k8s.namespace.name", t.pod.Namespace), attribute.String("k8s.pod.name", t.pod.Name),
 		attribute.String("k8s.pod.uid", string(t.pod.UID)), attribute.String("k8s.node.name", t.pod.Spec.NodeName),
-		attribute.String("nomad.job.id", translate.JobID(c.Cluster, t.pod.UID)))...)
+		attribute.String("nomad.job.id", translate.JobID(w.Cluster, t.pod.UID)))...)
 	if failure != "" {
 		root.SetStatus(codes.Error, failure)
 	}

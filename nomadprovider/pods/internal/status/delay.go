@@ -1,7 +1,9 @@
-package pods
+package status
 
 import (
 	"time"
+
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
@@ -17,17 +19,23 @@ const (
 	manyStarts = 16
 )
 
-// reportDelay returns how much longer to delay the first status update of a new pod (see firstReportDelay). It returns
+// DelayFirst says that a pod is starting.
+func (w *Writer) DelayFirst(uid types.UID) { w.starting.Swap(uid, struct{}{}) }
+
+// EndDelay says that a pod is no longer starting.
+func (w *Writer) EndDelay(uid types.UID) { w.starting.Forget(uid) }
+
+// FirstDelay returns how much longer to delay the first status update of a new pod (see firstReportDelay). It returns
 // 0 if a container has started or failed, or if Nomad cannot place the pod.
-func (c *Controller) reportDelay(p *pass.Pass) time.Duration {
+func (w *Writer) FirstDelay(p *pass.Pass) time.Duration {
 	news := p.Entry.Unplaced != "" || p.Pod.Status.StartTime != nil || p.Containers.Any((*podview.Container).Attempted)
 	delay := firstReportDelay
-	if c.starting.len() > manyStarts {
+	if w.starting.Len() > manyStarts {
 		delay = firstReportDelayLong
 	}
-	if left := p.Marks.Registered.Add(delay).Sub(c.Clock.Now()); left > 0 && !news {
+	if left := p.Marks.Registered.Add(delay).Sub(w.Clock.Now()); left > 0 && !news {
 		return left
 	}
-	c.starting.forget(p.Pod.UID)
+	w.starting.Forget(p.Pod.UID)
 	return 0
 }
