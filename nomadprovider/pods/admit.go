@@ -34,7 +34,7 @@ func hostPorts(pod *corev1.Pod) (keys []string) {
 // was created earlier or already has a job.
 func (c *Controller) portsTaken(pod *corev1.Pod) bool {
 	for _, port := range hostPorts(pod) {
-		others, _ := c.informerOf[pod.Spec.NodeName].GetIndexer().ByIndex(byHostPort, port) // the index exists
+		others, _ := c.pods.informerOf[pod.Spec.NodeName].GetIndexer().ByIndex(byHostPort, port) // the index exists
 		for _, o := range others {
 			other := o.(*corev1.Pod)
 			if other.UID == pod.UID || other.Spec.NodeName != pod.Spec.NodeName || finished(other) {

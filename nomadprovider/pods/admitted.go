@@ -36,7 +36,7 @@ func (c *Controller) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs
 		var stored *api.Job
 		stored, err = c.jobs.Read(ctx, job.Namespace, job.ID)
 		if err == nil {
-			r = admission.FromJob(pod, new(c.profile(pod)), stored)
+			r = admission.FromJob(pod, new(c.pods.profile(pod)), stored)
 		}
 	}
 	switch {
@@ -61,7 +61,7 @@ func (c *Controller) admitted(pod *corev1.Pod, job allocs.Job) admission.Record 
 	if last.known {
 		pod = last.Pod(pod) // a job that replaces another one keeps its annotations
 	}
-	return admission.New(pod, new(c.profile(pod)))
+	return admission.New(pod, new(c.pods.profile(pod)))
 }
 
 // recordIgnored records an event for each change of annotations that has no effect.

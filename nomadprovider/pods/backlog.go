@@ -67,7 +67,7 @@ func (c *Controller) logProgress(ctx context.Context) {
 			c.Log.Info("catching up", "pods_left", left)
 			logged = left
 		case !listed && seconds%10 == 0:
-			c.Log.Info("listing pods and jobs", "pods", c.podCount(), "jobs", len(c.jobs.UIDs()), "error", c.jobs.Err())
+			c.Log.Info("listing pods and jobs", "pods", c.pods.count(), "jobs", len(c.jobs.UIDs()), "error", c.jobs.Err())
 		}
 	}
 }

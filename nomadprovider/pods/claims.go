@@ -21,7 +21,7 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 	return &podclaims.Keeper{
 		Cluster: c.Cluster, Kube: c.Kube, Nomad: c.Nomad, Ledger: c.Ledger, Fleet: c.Fleet, Agents: c.agents,
 		Events: c.once, Log: c.Log, Claims: c.objects.Claims, Enqueue: c.enqueue, Await: c.waitForClients,
-		Namespaces: c.namespaces, Clock: c.Clock, Pod: c.pod,
+		Namespaces: c.pods.namespaces, Clock: c.Clock, Pod: c.pods.get,
 		Entry: func(uid types.UID) allocs.Entry {
 			entry, _ := c.jobs.Get(uid)
 			return c.withConfirmedEnds(entry)
@@ -32,7 +32,7 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 			return admitted.Sandbox || admitted.VMPod
 		},
 		Watch:  func(pod *corev1.Pod) bool { return c.objects.Watch(c.runCtx, pod) },
-		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: &c.sent, Enqueue: c.enqueue},
+		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: c.sent, Enqueue: c.enqueue},
 	}
 }
 

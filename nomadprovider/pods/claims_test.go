@@ -32,9 +32,9 @@ func TestClaimIsAwaited(t *testing.T) {
 	r := newFixture(t)
 	r.volumes = map[string][]string{}
 	r.restart()
-	node := r.nodes["n"].(testNode)
+	node := r.pods.nodes["n"].(testNode)
 	node.profile.Runtimes = map[string]translate.Runtime{"nomad-vm": {Driver: translate.DriverQemu}}
-	r.nodes["n"] = node
+	r.pods.nodes["n"] = node
 	pod := r.createWithClaim("p", true, false) // a VM, because its job contains the path of its disk on the client
 	step := func() {
 		t.Helper()

@@ -1,18 +1,14 @@
 package pods
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
@@ -37,10 +33,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -110,26 +106,23 @@ type Options struct {
 type Controller struct {
 	Options
 	steps
-	agents podagents.Agents
-	claims *podclaims.Keeper
-	// once drops repeated events.
-	once *podevents.Recorder
-	// sent has what the agents have got.
-	sent       podagents.Sent
-	queue      workqueue.TypedRateLimitingInterface[types.UID]
-	jobs       *jobs.Jobs
-	status     *status.Writer
-	objects    *projection.Objects
-	writer     *projection.Writer
-	probes     *probeMetrics
-	informers  []cache.SharedIndexInformer
-	namespaces []string // the Nomad namespaces of the virtual nodes
-	services   corelisters.ServiceLister
-	policies   *policywarn.Controller
-	nodes      map[string]Node
-	// informerOf has the informers by the name of their Node. homes remembers the informer of each pod, by UID.
-	informerOf map[string]cache.SharedIndexInformer
-	homes      sync.Map
+
+	// The steps share these.
+	pods     *podCache
+	queue    workqueue.TypedRateLimitingInterface[types.UID]
+	jobs     *jobs.Jobs
+	status   *status.Writer
+	marks    *perpod.Map[pass.Marks]
+	agents   podagents.Agents
+	sent     *podagents.Sent     // what the agents have got
+	once     *podevents.Recorder // drops repeated events
+	claims   *podclaims.Keeper
+	objects  *projection.Objects
+	writer   *projection.Writer
+	services corelisters.ServiceLister
+
+	probes   *probeMetrics
+	policies *policywarn.Controller
 	// encoding limits the bytes of large file lists that exist at the same time.
 	encoding *share.Semaphore
 	// evaluating limits the rate of [Controller.evaluateAgain].
@@ -147,6 +140,9 @@ type Controller struct {
 	guard orphanGuard
 	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume or with room.
 	waiting map[types.UID]struct{}
+
+	// The steps. Each uses only those above it.
+	// end of steps
 }
 
 // passTimeout limits one reconcile pass for a pod. Without it, a pass would block its worker when Nomad stops
@@ -156,67 +152,7 @@ const passTimeout = time.Minute
 // cleanUpTimeout limits a pass for a deleted pod. Its requests are small, and the next pass may reach another server.
 const cleanUpTimeout = 15 * time.Second
 
-// New returns a Controller. Its work starts with [Controller.Run].
-func New(o Options) *Controller {
-	if o.Fleet == nil {
-		o.Fleet = fleet.New(nil, func(string) bool { return false }, o.Clock)
-	}
-	if o.Caches == nil {
-		o.Caches = caches.New(o.Kube)
-	}
-	c := &Controller{
-		Options:  o,
-		once:     podevents.New(o.Recorder),
-		agents:   podagents.Complete(o.Agents),
-		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
-		nodes:    map[string]Node{},
-		waiting:  map[types.UID]struct{}{},
-	}
-	c.evaluating = newEvaluationLimiter()
-	c.Ledger = cmp.Or(o.Ledger, &reservation.Ledger{})
-	c.Ledger.Changed = c.RequeueWaiting
-	c.queue = c.newQueue()
-	c.informerOf = map[string]cache.SharedIndexInformer{}
-	var indexers []cache.Indexer
-	for _, n := range o.Nodes {
-		c.nodes[n.Name()] = n
-		status.InitMetrics(c.virtualNode(n.Name()))
-		if ns := n.Profile().Namespace; !slices.Contains(c.namespaces, ns) {
-			c.namespaces = append(c.namespaces, ns)
-		}
-		inf := c.podInformer(n.Name())
-		c.informerOf[n.Name()] = inf
-		c.informers, indexers = append(c.informers, inf), append(indexers, inf.GetIndexer())
-	}
-	jobCache := allocs.New(o.Nomad, c.namespaces, o.Cluster, c.enqueue, o.Log.Named("allocs"))
-	jobCache.WentBack = o.WentBack
-	c.jobs = jobs.New(jobCache, o.Nomad, o.Cluster, o.Fleet, o.Log, func(uid types.UID, e allocs.Entry) bool {
-		return c.claims.AnchorsClient(uid, e)
-	})
-	c.status = &status.Writer{
-		AsNode: o.AsNode, APIServer: o.APIServer, Cluster: o.Cluster, Clock: o.Clock, Recorder: o.Recorder, Once: c.once,
-		NomadAddress: o.Nomad.Address(), Pod: c.pod, VirtualNode: c.virtualNode,
-	}
-	c.objects = projection.NewObjects(o.Kube, o.AsNode, c.objectsChanged)
-	c.claims = c.newKeeper()
-	c.Ledger.Foreign, c.Ledger.Exists = c.claims.Foreign, func(uid types.UID) bool { return c.pod(uid) != nil }
-	c.writer = projection.NewWriter(c.objects, o.Clock)
-	c.probes = newProbeMetrics(o.Nodes)
-	c.services = c.Caches.Core().V1().Services().Lister()
-	c.policies = policywarn.New(policywarn.Options{
-		Kube: o.Kube, Factory: c.Caches, Pods: indexers, Pod: c.pod, Clock: o.Clock, Log: o.Log,
-		Enforced: func(pod *corev1.Pod) bool { return c.profile(pod).NetworkPolicies },
-	})
-	return c
-}
-
 func (c *Controller) enqueue(uid types.UID) { c.queue.Add(uid) }
-
-// objectsChanged handles a change to a pod's metadata or to an object that the pod refers to.
-func (c *Controller) objectsChanged(uid types.UID) {
-	c.markDirty(uid)
-	c.enqueue(uid)
-}
 
 // Run reconciles pods until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
@@ -232,7 +168,7 @@ func (c *Controller) Run(ctx context.Context) {
 	})
 	c.Caches.Start(ctx.Done())
 	synced := []cache.InformerSynced{services.HasSynced, c.Fleet.Synced}
-	for _, inf := range c.informers {
+	for _, inf := range c.pods.informers {
 		wg.Go(func() { inf.RunWithContext(ctx) })
 		synced = append(synced, inf.HasSynced)
 	}
@@ -247,7 +183,7 @@ func (c *Controller) Run(ctx context.Context) {
 	c.backlog.fill(uids)
 	c.countSeats(uids)
 	c.synced.Store(true)
-	c.Log.Info("caches synced", "pods", c.podCount(), "jobs", len(uids))
+	c.Log.Info("caches synced", "pods", c.pods.count(), "jobs", len(uids))
 	var watched sync.Map // the IDs of the clients whose disk is watched
 	wg.Go(func() {
 		c.Fleet.Watch(ctx, func(client string) {
@@ -269,10 +205,10 @@ func (c *Controller) Run(ctx context.Context) {
 	wg.Go(func() { c.policies.Run(ctx) })
 	warner := &traps.Warner{
 		Finder: traps.Finder{
-			Kube: c.Kube, Ours: func(node string) bool { return c.nodes[node] != nil }, HostAccess: c.hostAccess,
+			Kube: c.Kube, Ours: func(node string) bool { return c.pods.nodes[node] != nil }, HostAccess: c.pods.hostAccess,
 			Config: c.Config,
 		},
-		Pods: c.informers, Caches: c.Caches, Recorder: c.Recorder, Log: c.Log,
+		Pods: c.pods.informers, Caches: c.Caches, Recorder: c.Recorder, Log: c.Log,
 	}
 	wg.Go(func() { warner.Run(ctx) })
 	if err := c.findLeftoverVariables(ctx); err != nil {
@@ -309,43 +245,4 @@ func (c *Controller) work(ctx context.Context) {
 			c.queue.AddAfter(uid, requeueAfter)
 		}
 	}
-}
-
-// Find returns a pod of a node with its latest status. The returned allocation is nil until Nomad places the pod.
-func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Allocation, error) {
-	var x any
-	if inf := c.informerOf[node]; inf != nil {
-		x, _, _ = inf.GetStore().GetByKey(namespace + "/" + name) // a cache does not fail
-	}
-	cached, ok := x.(*corev1.Pod)
-	if !ok || cached.Spec.NodeName != node {
-		return nil, nil, fmt.Errorf("pod %s/%s is not on node %s", namespace, name, node)
-	}
-	pod := *cached
-	pod.Status = *cmp.Or(c.status.Latest(pod.UID), &pod.Status)
-	entry, _ := c.jobs.Get(pod.UID)
-	return &pod, pass.PodAlloc(&pod, entry), nil
-}
-
-// Pods returns the pods of a node.
-func (c *Controller) Pods(node string) []*corev1.Pod {
-	var out []*corev1.Pod
-	if inf := c.informerOf[node]; inf != nil {
-		for _, x := range inf.GetStore().List() {
-			if pod := x.(*corev1.Pod); pod.Spec.NodeName == node {
-				out = append(out, pod)
-			}
-		}
-	}
-	return out
-}
-
-// hostAccess is [traps.Finder.HostAccess].
-func (c *Controller) hostAccess(node string) (list []translate.HostAccess) {
-	for name, n := range c.nodes {
-		if node == "" || node == name {
-			list = append(list, n.Profile().HostAccess)
-		}
-	}
-	return list
 }

@@ -75,7 +75,7 @@ type deletion struct {
 }
 
 func (c *Controller) markDeleted(pod *corev1.Pod) {
-	namespace := c.profile(pod).Namespace
+	namespace := c.pods.profile(pod).Namespace
 	c.expectNoJob(pod.UID, namespace)
 	c.deletions.Swap(pod.UID, deletion{
 		deleted: true, forced: pass.DeletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
@@ -164,12 +164,12 @@ func (c *Controller) cleanUp(
 // findLeftoverVariables finds Variables whose pod and job were both deleted while nomad-kubelet was down. It enqueues
 // the UIDs of these pods, so that cleanUp deletes the Variables.
 func (c *Controller) findLeftoverVariables(ctx context.Context) error {
-	for _, namespace := range c.namespaces {
+	for _, namespace := range c.pods.namespaces {
 		ids, err := c.jobs.WithVariables(ctx, namespace)
 		for _, id := range ids {
 			uid, ephemeral, ok := translate.Owner(c.Cluster, id)
 			entry, registered := c.jobs.Get(uid)
-			if !ok || registered || len(entry.Ephemeral) > 0 || c.pod(uid) != nil {
+			if !ok || registered || len(entry.Ephemeral) > 0 || c.pods.get(uid) != nil {
 				continue
 			}
 			c.deletions.Update(uid, func(s *deletion) {

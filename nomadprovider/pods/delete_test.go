@@ -210,7 +210,7 @@ func TestOrphanOfOneIsReaped(t *testing.T) {
 func TestOrphanThatIsNone(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)
-	if err := r.informers[0].GetIndexer().Delete(pod); err != nil {
+	if err := r.pods.informers[0].GetIndexer().Delete(pod); err != nil {
 		t.Fatal(err)
 	}
 	r.podDeleted(cache.DeletedFinalStateUnknown{Obj: pod})
@@ -361,7 +361,7 @@ func TestOrphanGuardStartsAgain(t *testing.T) {
 		}
 		r.clock.Step(time.Hour)
 		for _, pod := range pods {
-			if err := r.informers[0].GetIndexer().Delete(pod); err != nil {
+			if err := r.pods.informers[0].GetIndexer().Delete(pod); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -372,7 +372,7 @@ func TestReapOfADebuggedPod(t *testing.T) {
 	r := newFixture(t)
 	pod := r.createWithEphemeral(nil)
 	r.podDeleted(pod)
-	if err := r.informers[0].GetIndexer().Delete(pod); err != nil {
+	if err := r.pods.informers[0].GetIndexer().Delete(pod); err != nil {
 		t.Fatal(err)
 	}
 	own := translate.JobID("c1", debugUID)
@@ -401,7 +401,7 @@ func TestOrphanedEphemeralJob(t *testing.T) {
 	r.wantRequests("GET vars", "DELETE job/"+debugJob+" purge")
 	// The pod exists on another node.
 	pod := r.createWithEphemeral(nil)
-	if err := r.informers[0].GetIndexer().Delete(pod); err != nil {
+	if err := r.pods.informers[0].GetIndexer().Delete(pod); err != nil {
 		t.Fatal(err)
 	}
 	e = withEphemeral(allocs.Entry{}, "running", running(0, epoch))

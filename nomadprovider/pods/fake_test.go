@@ -451,7 +451,7 @@ func (r *fixture) pod(change func(*corev1.Pod)) *corev1.Pod {
 // cachePod adds a pod to the cache.
 func (r *fixture) cachePod(pod *corev1.Pod) {
 	r.t.Helper()
-	if err := r.informers[0].GetIndexer().Add(pod); err != nil {
+	if err := r.pods.informers[0].GetIndexer().Add(pod); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -594,7 +594,7 @@ func (r *fixture) addJob(uid types.UID, name string) allocs.Entry {
 	j := podJob()
 	j.ID, j.Name = translate.JobID("c1", uid), name
 	j.Admission = dockerRecord
-	if pod := r.Controller.pod(uid); pod != nil {
+	if pod := r.pods.get(uid); pod != nil {
 		j.Admission = fmt.Sprintf(`{"driver":%q}`, r.driver(pod))
 	}
 	r.jobs.Registered(uid, j)

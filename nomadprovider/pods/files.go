@@ -12,7 +12,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -75,23 +74,6 @@ func filesTarget(p *pass.Pass) string {
 		return p.Alloc.ID
 	}
 	return ""
-}
-
-// AgentConnected requeues all pods on a client, so that the agent gets the files and deadlines that it lacks. It loses
-// both when the machine restarts.
-func (c *Controller) AgentConnected(client string) {
-	c.claims.Hear(client)
-	for _, uid := range c.jobs.OnClient(client) {
-		entry, _ := c.jobs.Get(uid)
-		for _, a := range entry.Allocs {
-			if a.NodeID == client && (!a.ClientTerminalStatus() || podview.Lost(a)) {
-				c.sent.Forget(uid)
-			}
-			if a.NodeID == client {
-				c.enqueue(uid) // the status of an allocation that has ended may wait for the agent's records
-			}
-		}
-	}
 }
 
 // sendFiles sends changed files of the pod to the agent. It returns the time until the next token refresh or retry.

@@ -38,7 +38,7 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 // agentSawStart reports whether the agent has reported the start of a container. Nomad's report can be seconds later.
 func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 	uid, _, _ := translate.Owner(c.Cluster, job.ID)
-	pod := c.pod(uid)
+	pod := c.pods.get(uid)
 	return pod != nil && slices.ContainsFunc(pass.ContainersOf(pod), func(ct *corev1.Container) bool {
 		name := agentapi.ContainerName(a.ID, translate.TaskName(ct.Name))
 		runs, _ := c.agents.Runs(a.NodeID, []string{name})

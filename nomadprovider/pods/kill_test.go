@@ -78,9 +78,9 @@ func TestKilledAtDeadline(t *testing.T) {
 // A VM that waits for its disks ignores the power button, so it is killed at once.
 func TestWaitingVMIsKilled(t *testing.T) {
 	r := newFixture(t)
-	node := r.nodes["n"].(testNode)
+	node := r.pods.nodes["n"].(testNode)
 	node.profile.Runtimes = map[string]translate.Runtime{"vm": {Driver: translate.DriverQemu}}
-	r.nodes["n"] = node
+	r.pods.nodes["n"] = node
 	pod := r.pod(combine(deleting(30), func(p *corev1.Pod) { p.Spec.RuntimeClassName = new("vm") }))
 	states := tasks{"web": running(0, epoch)}
 	for _, sleeper := range []string{"", "1"} {

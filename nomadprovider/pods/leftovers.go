@@ -103,7 +103,7 @@ func (c *Controller) checkLeftovers(ctx context.Context) {
 			c.Log.Debug("checking the jobs of deleted pods failed, retrying", "error", err)
 			return
 		}
-		restored := c.pod(uid) != nil // from a backup of etcd
+		restored := c.pods.get(uid) != nil // from a backup of etcd
 		if found && !restored && c.Clock.Since(pod.since) >= leftoverInterval {
 			c.purgeEnded(ctx, uid)
 		}

@@ -185,8 +185,8 @@ func (c *Controller) clientsOfLost(pod *corev1.Pod) (ids []string) {
 // lostPods is [podclaims.Existing.Lost]. Of several clients, it names one whose agent has not answered.
 func (c *Controller) lostPods() map[*corev1.Pod]string {
 	lost := map[*corev1.Pod]string{}
-	for node := range c.nodes {
-		for _, pod := range c.Pods(node) {
+	for node := range c.pods.nodes {
+		for _, pod := range c.pods.on(node) {
 			if entry, _ := c.jobs.Get(pod.UID); !pass.LostAllocation(pod, entry) {
 				continue
 			}

@@ -115,7 +115,7 @@ func (r *fixture) report(cluster string) {
 		{Claim: "data", Volume: "nomad.v", Kind: reservation.NomadCSI, Scope: reservation.OnePod},
 	}})
 	r.reservations = []heldclaims.Report{{
-		Record: heldclaims.Record{Cluster: cluster, Namespace: r.namespaces[0], Holder: data},
+		Record: heldclaims.Record{Cluster: cluster, Namespace: r.pods.namespaces[0], Holder: data},
 		Client: "x", Allocation: "a", Active: true,
 	}}
 }
@@ -168,7 +168,7 @@ func TestReservationOfAnotherCluster(t *testing.T) {
 	r.AgentConnected("x")
 	second := r.createWithClaim("second", false, false)
 	r.wantHeld(second, "pod ns/first of cluster former on Nomad client rack-1. If that cluster is gone, run: "+
-		"nomad job stop -namespace="+r.namespaces[0]+" k8s-former-first")
+		"nomad job stop -namespace="+r.pods.namespaces[0]+" k8s-former-first")
 	r.wantAgentCalls() // that cluster may be alive
 	if r.reservations[0].Active = false; r.Ledger.Check(r.holderOf(second)).Wait {
 		t.Error("the claim is still reserved")

@@ -134,9 +134,9 @@ func TestVMCommandEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t)
-			node := r.nodes["n"].(testNode)
+			node := r.pods.nodes["n"].(testNode)
 			node.profile.Runtimes = map[string]translate.Runtime{"vm": {Driver: translate.DriverQemu}}
-			r.nodes["n"] = node
+			r.pods.nodes["n"] = node
 			pod := r.pod(func(p *corev1.Pod) {
 				p.Spec.RuntimeClassName = new("vm")
 				p.Spec.Containers[0].Command = nil
@@ -153,7 +153,7 @@ func TestVMCommandEnds(t *testing.T) {
 			}
 			r.setRun(epoch, at, "", at.Add(second))
 			r.restart()
-			r.nodes["n"] = node
+			r.pods.nodes["n"] = node
 			restarted := running(1, at.Add(second))
 			restarted.Events = crashed(tc.qemu, 1, epoch, at).Events
 			r.mustSync(pod, entry("running", tasks{"web": restarted}))
@@ -184,9 +184,9 @@ func TestQemuFails(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t)
-			node := r.nodes["n"].(testNode)
+			node := r.pods.nodes["n"].(testNode)
 			node.profile.Runtimes = map[string]translate.Runtime{"vm": {Driver: translate.DriverQemu}}
-			r.nodes["n"] = node
+			r.pods.nodes["n"] = node
 			pod := r.pod(func(p *corev1.Pod) {
 				p.Spec.RuntimeClassName = new("vm")
 				p.Spec.Containers[0].TerminationMessagePolicy = tc.policy
@@ -208,9 +208,9 @@ func TestQemuFails(t *testing.T) {
 // If the message cannot be read for a minute, the end is reported without it.
 func TestVMEndUnread(t *testing.T) {
 	r := newFixture(t)
-	node := r.nodes["n"].(testNode)
+	node := r.pods.nodes["n"].(testNode)
 	node.profile.Runtimes = map[string]translate.Runtime{"vm": {Driver: translate.DriverQemu}}
-	r.nodes["n"] = node
+	r.pods.nodes["n"] = node
 	pod := r.pod(func(p *corev1.Pod) { p.Spec.RuntimeClassName = new("vm") })
 	r.errorsError = errors.New("unreachable")
 	end := entry("pending", tasks{"web": crashed(1, 1, epoch, epoch.Add(second))})

@@ -1,22 +1,11 @@
 package pods
 
 import (
-	"cmp"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-// virtualNode returns the name under which the metrics count the pods of a Node. The Nodes of single clients share one
-// name, so that the number of series does not grow with the clients.
-func (c *Controller) virtualNode(node string) string {
-	if n := c.nodes[node]; n != nil {
-		return cmp.Or(n.Profile().VirtualNode, node)
-	}
-	return node
-}
 
 // FollowsNomad reports whether the cache of jobs and allocations is currently up to date.
 func (c *Controller) FollowsNomad() bool { return c.jobs.Err() == nil }
@@ -32,8 +21,8 @@ func (c *Controller) Collect(s metrics.Scrape) {
 	s.SetBool(metrics.OrphanGuard, guarding)
 
 	byVirtualNode := map[string][]*corev1.Pod{}
-	for node := range c.nodes {
-		name := c.virtualNode(node)
+	for node := range c.pods.nodes {
+		name := c.pods.virtualNode(node)
 		byVirtualNode[name] = append(byVirtualNode[name], c.Pods(node)...)
 	}
 	for node, pods := range byVirtualNode {

@@ -69,7 +69,7 @@ func TestMissedEndOfPodEvictedForDisk(t *testing.T) {
 			if !r.removed() {
 				t.Fatal("the pod is not removed")
 			}
-			r.must(0, r.informers[0].GetIndexer().Delete(pod))
+			r.must(0, r.pods.informers[0].GetIndexer().Delete(pod))
 			r.markDeleted(pod)
 			r.wantCleanUp()
 		})

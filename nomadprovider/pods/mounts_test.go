@@ -18,10 +18,10 @@ import (
 
 // nfsPod returns a pod with an nfs volume, and its job with one allocation.
 func (r *fixture) nfsPod(status string) (*corev1.Pod, allocs.Entry) {
-	node := r.nodes["n"].(testNode)
+	node := r.pods.nodes["n"].(testNode)
 	node.profile.HostAccess.NFSServers, node.profile.HostAccess.NFSPaths = []string{"server"}, []string{"server:/data"}
 	node.profile.Agent = agentapi.MountsProtocol
-	r.nodes["n"] = node
+	r.pods.nodes["n"] = node
 	pod := r.pod(func(p *corev1.Pod) {
 		p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
 			NFS: &corev1.NFSVolumeSource{Server: "server", Path: "/data"},

@@ -77,7 +77,7 @@ func (c *Controller) guardOrphans() time.Duration {
 			continue
 		}
 		jobs++
-		if !c.deletions.Get(uid).deleted && !c.guard.leftovers.has(uid) && c.pod(uid) == nil {
+		if !c.deletions.Get(uid).deleted && !c.guard.leftovers.has(uid) && c.pods.get(uid) == nil {
 			missing[uid] = true
 		}
 	}

@@ -9,17 +9,16 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // observe reads all that a pass needs. It writes nothing, so any goroutine may call it.
 func (c *Controller) observe(pod *corev1.Pod, entry allocs.Entry, registered bool) *pass.Pass {
-	p := pass.New(pod, entry, registered, c.admitted(pod, entry.Job), c.profile(pod))
+	p := pass.New(pod, entry, registered, c.admitted(pod, entry.Job), c.pods.profile(pod))
 	p.Now, p.Marks = c.Clock.Now(), c.marks.Get(pod.UID)
 	if a := p.Alloc; a != nil { // before the records, so that those of a connected agent are current
 		p.Client = pass.Client{ExpectsAgent: c.expectsAgent(a.NodeID), Connected: c.Fleet.AgentConnected(a.NodeID)}
 		p.Client.ClientInfo, p.Client.Gone = c.Fleet.Client(a.NodeID)
-		if n := c.nodes[pod.Spec.NodeName]; n != nil {
+		if n := c.pods.nodes[pod.Spec.NodeName]; n != nil {
 			p.Client.Address = n.HostIP(a.NodeID)
 		}
 	}
@@ -43,14 +42,6 @@ func (c *Controller) remember(p *pass.Pass) (requeueAfter time.Duration) {
 
 // sentTo returns what the agent has got for the pod's allocation.
 func (c *Controller) sentTo(p *pass.Pass) podagents.Record { return c.sent.Get(p.Pod.UID, p.Alloc.ID) }
-
-// profile returns the properties of a pod's node.
-func (c *Controller) profile(pod *corev1.Pod) translate.NodeProfile {
-	if n := c.nodes[pod.Spec.NodeName]; n != nil {
-		return n.Profile()
-	}
-	return translate.NodeProfile{}
-}
 
 // driver returns the Nomad task driver of a pod's containers.
 func (c *Controller) driver(pod *corev1.Pod) string {

@@ -7,8 +7,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -19,9 +17,11 @@ import (
 func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 	return &diskwatch.Watch{
 		Client: client, Fleet: c.Fleet, Agents: c.agents, Disks: c.Disks, Clock: c.Clock, Log: c.Log, Recorder: c.Recorder,
-		Nodes: func() []string { return c.nodesOf(client) }, Pods: func() []diskwatch.Pod { return c.podsOn(client) },
-		HasNode: func() bool { return slices.ContainsFunc(c.Nodes, func(n Node) bool { return c.represents(n, client) }) },
-		Free:    c.jobs.FreeDisk, Relieved: c.RequeueWaiting,
+		Nodes: func() []string { return c.pods.nodesOf(client) }, Pods: func() []diskwatch.Pod { return c.podsOn(client) },
+		HasNode: func() bool {
+			return slices.ContainsFunc(c.pods.inOrder, func(n Node) bool { return c.pods.represents(n, client) })
+		},
+		Free: c.jobs.FreeDisk, Relieved: c.RequeueWaiting,
 		Evict: func(uid types.UID, message string) {
 			c.marks.Update(uid, func(m *pass.Marks) { m.Shortage = message })
 			c.enqueue(uid)
@@ -33,27 +33,11 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 	}
 }
 
-// nodesOf returns the names of the Nodes that represent a client.
-func (c *Controller) nodesOf(id string) (names []string) {
-	for _, n := range c.Nodes {
-		if c.represents(n, id) {
-			names = append(names, n.Name())
-		}
-	}
-	return names
-}
-
-func (c *Controller) represents(n Node, id string) bool {
-	client, _ := c.Fleet.Client(id)
-	p := n.Profile()
-	return p.Client == id || p.VirtualNode == "" && fleet.Member(client, &p)
-}
-
 // podsOn returns the pods that have an allocation on a client.
 func (c *Controller) podsOn(client string) (all []diskwatch.Pod) {
 	for _, uid := range c.jobs.UIDs() {
 		entry, registered := c.jobs.Get(uid)
-		pod := c.pod(uid)
+		pod := c.pods.get(uid)
 		if pod == nil {
 			continue
 		}
@@ -63,21 +47,9 @@ func (c *Controller) podsOn(client string) (all []diskwatch.Pod) {
 				Pod: p.Pod, Alloc: a, VM: p.Driver == translate.DriverQemu, Claims: c.objects.Claims(p.Pod),
 				// The agent forgets a container when its allocation's directory is gone.
 				HasFiles: len(pass.TaskRuns(a, p.Seen.Runs)) > 0,
-				Dirs:     func(v *corev1.PersistentVolumeSpec) []string { return c.claimDirs(pod, v) },
+				Dirs:     func(v *corev1.PersistentVolumeSpec) []string { return c.pods.claimDirs(pod, v) },
 			})
 		}
 	}
 	return all
-}
-
-// claimDirs returns where a volume can be on the client; see [agentapi.ClaimsRequest.Dirs].
-func (c *Controller) claimDirs(pod *corev1.Pod, v *corev1.PersistentVolumeSpec) []string {
-	switch stored := claimvolume.Of(v); {
-	case stored.Kind == claimvolume.Host:
-		return c.nodes[pod.Spec.NodeName].HostVolume(stored.ID)
-	case stored.Kind == claimvolume.NomadCSI, stored.ID == "":
-		return nil
-	default:
-		return []string{stored.ID}
-	}
 }

@@ -52,7 +52,7 @@ func (c *Controller) ProbeMetrics(node string) prometheus.Gatherer {
 // RecordProbe adds the result of one probe to the metrics. Like the kubelet, it does not record the duration of a
 // failed probe (pkg/kubelet/prober/worker.go).
 func (c *Controller) RecordProbe(uid types.UID, a agentapi.Attempt) {
-	pod := c.pod(uid)
+	pod := c.pods.get(uid)
 	if pod == nil || c.probes.nodes[pod.Spec.NodeName] == nil {
 		return
 	}

@@ -21,13 +21,13 @@ func (c *Controller) newQueue() workqueue.TypedRateLimitingInterface[types.UID] 
 
 // urgent reports whether somebody waits for the pod to start or to end.
 func (c *Controller) urgent(uid types.UID) bool {
-	pod := c.pod(uid)
+	pod := c.pods.get(uid)
 	return pod != nil && (pod.Status.Phase == corev1.PodPending || pod.DeletionTimestamp != nil)
 }
 
 // namespaceOf returns "" if neither the pod nor its job is left.
 func (c *Controller) namespaceOf(uid types.UID) string {
-	if pod := c.pod(uid); pod != nil {
+	if pod := c.pods.get(uid); pod != nil {
 		return pod.Namespace
 	}
 	entry, _ := c.jobs.Get(uid)

@@ -20,7 +20,7 @@ import (
 // reconcile takes the next step for a pod. If requeueAfter is not 0, the pod needs another pass after that time.
 func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter time.Duration, err error) {
 	defer panics.Recover(&err)
-	pod := c.pod(uid)
+	pod := c.pods.get(uid)
 	if pod == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, cleanUpTimeout)

@@ -362,9 +362,9 @@ func TestTokensAreRefreshed(t *testing.T) {
 // ones.
 func TestRunningPodOutlivesItsConfigMap(t *testing.T) {
 	r := newFixture(t)
-	node := r.nodes["n"].(testNode)
+	node := r.pods.nodes["n"].(testNode)
 	node.profile.Agent = agentapi.Protocol
-	r.nodes["n"] = node
+	r.pods.nodes["n"] = node
 	cm := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c"}, Data: map[string]string{"k": "v"}}
 	if _, err := r.kube.CoreV1().ConfigMaps("ns").Create(ctx, cm, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)

@@ -84,7 +84,7 @@ func TestSnapshotOfAnUnplacedJob(t *testing.T) {
 			if h := r.holderOf(pod); len(h.Uses) > 0 {
 				data, _ := json.Marshal(h)
 				r.reservations = []heldclaims.Report{{
-					Record: heldclaims.Record{Cluster: "c1", Namespace: r.namespaces[0], Holder: data},
+					Record: heldclaims.Record{Cluster: "c1", Namespace: r.pods.namespaces[0], Holder: data},
 					Client: "x", Allocation: "a1", Active: true,
 				}}
 			}

@@ -56,7 +56,7 @@ func (c *Controller) beyondCapacity(p *pass.Pass) corev1.ResourceName {
 type sharing struct{ *Controller }
 
 func (s sharing) Profiles() (list []translate.NodeProfile) {
-	for _, n := range s.Nodes {
+	for _, n := range s.pods.inOrder {
 		list = append(list, n.Profile())
 	}
 	return list
@@ -83,7 +83,7 @@ func (s sharing) Resubmit(client string) (rivals bool) {
 		if !registered || len(entry.Allocs) > 0 || entry.Job.Stopped {
 			continue
 		}
-		if pod := s.pod(uid); pod != nil {
+		if pod := s.pods.get(uid); pod != nil {
 			if missing, outdated := s.compare(pod, entry); outdated {
 				rivals = rivals || slices.Contains(missing, client)
 				s.enqueue(uid)
@@ -110,7 +110,7 @@ func (s sharing) compare(pod *corev1.Pod, entry allocs.Entry) (missing []string,
 	if s.Room == nil {
 		return nil, false
 	}
-	profile, avoided := s.profile(pod), s.avoided.Get(pod.UID)
+	profile, avoided := s.pods.profile(pod), s.avoided.Get(pod.UID)
 	if missing = s.Room.Handovers.Avoid(pod, &profile); avoided == nil { // the job of an earlier leader or try
 		outdated = avoidsClient(entry)
 	} else {
@@ -140,5 +140,5 @@ func (s sharing) keepsRoom(pod *corev1.Pod, entry allocs.Entry, last bool) bool 
 	if s.Room == nil || pod == nil || pod.DeletionTimestamp == nil || entry.Job.Stopped || len(live(entry)) == 0 {
 		return false
 	}
-	return s.Room.Handovers.Waits(room.Leaver{Pod: pod, Node: s.profile(pod), Client: live(entry)[0].NodeID, Last: last}, s)
+	return s.Room.Handovers.Waits(room.Leaver{Pod: pod, Node: s.pods.profile(pod), Client: live(entry)[0].NodeID, Last: last}, s)
 }

@@ -42,7 +42,7 @@ func (c *Controller) releaseSeat(uid types.UID) {
 // countSeats tells the Fleet about the existing pods, before the first new one is placed.
 func (c *Controller) countSeats(uids []types.UID) {
 	for _, uid := range uids {
-		if pod := c.pod(uid); pod != nil {
+		if pod := c.pods.get(uid); pod != nil {
 			entry, registered := c.jobs.Get(uid)
 			// The pod's first pass has the same panic, and reports it.
 			_ = panics.Catch(func() error { c.updateSeat(c.observe(pod, entry, registered)); return nil })

@@ -2,13 +2,11 @@ package pods
 
 import (
 	"fmt"
-	"slices"
 	"sort"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/client-go/tools/cache"
 )
 
 // visibleServices returns the Services for which the pod gets environment variables, sorted by name. These are
@@ -32,22 +30,4 @@ func (c *Controller) visibleServices(pod *corev1.Pod) ([]corev1.Service, error) 
 	}
 	sort.Slice(out, func(i, j int) bool { return out[i].Name < out[j].Name })
 	return out, nil
-}
-
-// serviceChanged requeues the pods in the namespace of a Service that have a container waiting for its start.
-func (c *Controller) serviceChanged(x any) {
-	name, err := cache.DeletionHandlingObjectToName(x)
-	if err != nil || !c.synced.Load() {
-		return
-	}
-	waiting := func(s corev1.ContainerStatus) bool { return s.State.Waiting != nil }
-	for _, inf := range c.informers {
-		pods, _ := inf.GetIndexer().ByIndex(cache.NamespaceIndex, name.Namespace) // the index exists
-		for _, x := range pods {
-			pod := x.(*corev1.Pod)
-			if pod.Status.Phase == corev1.PodPending || slices.ContainsFunc(pod.Status.ContainerStatuses, waiting) {
-				c.enqueue(pod.UID)
-			}
-		}
-	}
 }

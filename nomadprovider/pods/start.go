@@ -137,7 +137,7 @@ func (c *Controller) inputs(p *pass.Pass) (in translate.Inputs, ready bool, err 
 			continue
 		}
 		if volume, ok := translate.HostVolumeName(claim.Volume); ok {
-			claim.Paths = c.nodes[p.Pod.Spec.NodeName].HostVolume(volume)
+			claim.Paths = c.pods.nodes[p.Pod.Spec.NodeName].HostVolume(volume)
 			in.Claims[name] = claim
 		}
 	}

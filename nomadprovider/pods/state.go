@@ -3,13 +3,11 @@ package pods
 import (
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 )
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	marks       perpod.Map[pass.Marks]
 	admissions  perpod.Map[jobRecord]         // admitted.go
 	annotated   perpod.Map[map[string]string] // admitted.go: the annotations that it has seen
 	invalidJobs perpod.Map[bool]              // reject.go
@@ -39,7 +37,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.claims.Forget(uid)
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
-		&c.marks, &c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.admissions, &c.annotated,
+		c.marks, &c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.admissions, &c.annotated,
 		&c.avoided, &c.retries, &c.projections, &c.files,
 		&c.endings, &c.deletions,
 		&c.invalidJobs, &c.lostJobs, &c.silences,

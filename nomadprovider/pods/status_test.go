@@ -114,7 +114,7 @@ func TestReportTrouble(t *testing.T) {
 		r := newFixture(t)
 		pod := r.pod(nil)
 		if !c.cached {
-			if err := r.informers[0].GetIndexer().Delete(pod); err != nil {
+			if err := r.pods.informers[0].GetIndexer().Delete(pod); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -80,7 +80,7 @@ func TestStrayDelaysRemoval(t *testing.T) {
 // After the purge of the job, nothing knows of the container.
 func TestStrayOfForceDeletedPod(t *testing.T) {
 	r, pod := newStray(t, new(true), unanswered(), deleting(0))
-	r.must(0, r.informers[0].GetIndexer().Delete(pod))
+	r.must(0, r.pods.informers[0].GetIndexer().Delete(pod))
 	r.markDeleted(pod)
 	r.must(r.reconcile(ctx, pod.UID))
 	if !r.killedStray() {

@@ -102,11 +102,3 @@ func (c *Controller) evictionDue(p *pass.Pass, client nomadclients.ClientInfo) (
 	}
 	return wait, wait <= 0
 }
-
-// clientChanged requeues the pods on a client.
-func (c *Controller) clientChanged(client string) {
-	for _, uid := range c.jobs.OnClient(client) {
-		c.once.Clear(uid, podevents.Client)
-		c.enqueue(uid)
-	}
-}

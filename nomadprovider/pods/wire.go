@@ -1,0 +1,82 @@
+package pods
+
+import (
+	"cmp"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
+)
+
+// New returns a Controller. Its work starts with [Controller.Run].
+func New(o Options) *Controller {
+	if o.Fleet == nil {
+		o.Fleet = fleet.New(nil, func(string) bool { return false }, o.Clock)
+	}
+	if o.Caches == nil {
+		o.Caches = caches.New(o.Kube)
+	}
+	o.Ledger = cmp.Or(o.Ledger, &reservation.Ledger{})
+	c := &Controller{
+		Options: o, marks: &perpod.Map[pass.Marks]{}, agents: podagents.Complete(o.Agents), sent: &podagents.Sent{},
+		once: podevents.New(o.Recorder), services: o.Caches.Core().V1().Services().Lister(),
+		probes:     newProbeMetrics(o.Nodes),
+		encoding:   share.NewSemaphore(mostEncoded*3/2, mostEncoded),
+		waiting:    map[types.UID]struct{}{},
+		evaluating: newEvaluationLimiter(),
+	}
+	addShared(c)
+	addSteps(c)
+	return c
+}
+
+// addShared gives a new controller its caches, its queue, and what writes to Kubernetes and Nomad.
+func addShared(c *Controller) {
+	c.pods = newPodCache(c.Kube, c.Nodes, c.Fleet, cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(x any) { c.enqueueWithPolicies(x.(*corev1.Pod).UID) },
+		UpdateFunc: func(old, x any) { c.podUpdated(old.(*corev1.Pod), x.(*corev1.Pod)) },
+		DeleteFunc: c.podDeleted,
+	})
+	c.queue = c.newQueue()
+	jobCache := allocs.New(c.Nomad, c.pods.namespaces, c.Cluster, c.enqueue, c.Log.Named("allocs"))
+	jobCache.WentBack = c.WentBack
+	c.jobs = jobs.New(jobCache, c.Nomad, c.Cluster, c.Fleet, c.Log, func(uid types.UID, e allocs.Entry) bool {
+		return c.claims.AnchorsClient(uid, e)
+	})
+	c.status = &status.Writer{
+		AsNode: c.AsNode, APIServer: c.APIServer, Cluster: c.Cluster, NomadAddress: c.Nomad.Address(), Clock: c.Clock,
+		Recorder: c.Recorder, Once: c.once, Pod: c.pods.get, VirtualNode: c.pods.virtualNode,
+	}
+	c.objects = projection.NewObjects(c.Kube, c.AsNode, c.objectsChanged)
+	c.writer = projection.NewWriter(c.objects, c.Clock)
+	c.claims = c.newKeeper()
+	c.Ledger.Changed, c.Ledger.Foreign = c.RequeueWaiting, c.claims.Foreign
+	c.Ledger.Exists = func(uid types.UID) bool { return c.pods.get(uid) != nil }
+	var indexers []cache.Indexer
+	for i, n := range c.Nodes {
+		status.InitMetrics(c.pods.virtualNode(n.Name()))
+		indexers = append(indexers, c.pods.informers[i].GetIndexer())
+	}
+	c.policies = policywarn.New(policywarn.Options{
+		Kube: c.Kube, Factory: c.Caches, Pods: indexers, Pod: c.pods.get, Clock: c.Clock, Log: c.Log,
+		Enforced: func(pod *corev1.Pod) bool { return c.pods.profile(pod).NetworkPolicies },
+	})
+}
+
+// addSteps gives each step what it uses.
+func addSteps(c *Controller) {
+}
