@@ -38,7 +38,7 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Jo
 	// In a pool, the job's constraint finds a current client for a VM that has its address already.
 	if agentversion.Version(p.Profile.Agent).Lacks(agentversion.KeptAddress) &&
 		(p.Profile.Client != "" || !state.Address.IsValid()) {
-		c.waitForClients(p.Pod.UID)
+		c.queue.waitForClients(p.Pod.UID)
 		return false, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, "the VM cannot keep its address: an agent of Node "+
 			p.Pod.Spec.NodeName+" is of an earlier release: upgrade the package on its Nomad clients")
 	}

@@ -50,9 +50,9 @@ func (b *backlog) passed(uid types.UID) {
 // of older pods that it has not checked since. It includes those whose agent has not connected.
 func (c *Controller) Progress() (listed bool, backlog int) {
 	listed = c.synced.Load()
-	c.backlog.mu.Lock()
-	defer c.backlog.mu.Unlock()
-	return listed, len(c.backlog.pods)
+	c.queue.backlog.mu.Lock()
+	defer c.queue.backlog.mu.Unlock()
+	return listed, len(c.queue.backlog.pods)
 }
 
 // logProgress logs the progress until the backlog is empty or ctx ends.

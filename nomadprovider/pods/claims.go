@@ -2,8 +2,6 @@ package pods
 
 import (
 	"context"
-	"maps"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -20,7 +18,7 @@ import (
 func (c *Controller) newKeeper() *podclaims.Keeper {
 	return &podclaims.Keeper{
 		Cluster: c.Cluster, Kube: c.Kube, Nomad: c.Nomad, Ledger: c.Ledger, Fleet: c.Fleet, Agents: c.agents,
-		Events: c.once, Log: c.Log, Claims: c.objects.Claims, Enqueue: c.enqueue, Await: c.waitForClients,
+		Events: c.once, Log: c.Log, Claims: c.objects.Claims, Enqueue: c.queue.Add, Await: c.queue.waitForClients,
 		Namespaces: c.pods.namespaces, Clock: c.Clock, Pod: c.pods.get,
 		Entry: func(uid types.UID) allocs.Entry {
 			entry, _ := c.jobs.Get(uid)
@@ -32,7 +30,7 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 			return admitted.Sandbox || admitted.VMPod
 		},
 		Watch:  func(pod *corev1.Pod) bool { return c.objects.Watch(c.runCtx, pod) },
-		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: c.sent, Enqueue: c.enqueue},
+		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: c.sent, Enqueue: c.queue.Add},
 	}
 }
 
@@ -56,11 +54,11 @@ func (c *Controller) awaitsLedger(uid types.UID, pod *corev1.Pod) bool {
 	if c.Ledger.Complete() || pod != nil && !reservation.HasClaims(pod) {
 		return false
 	}
-	c.waitForClients(uid)
+	c.queue.waitForClients(uid)
 	if c.Ledger.Complete() {
 		return false
 	}
-	c.backlog.keep(uid)
+	c.queue.backlog.keep(uid)
 	return true
 }
 
@@ -82,23 +80,4 @@ func (c *Controller) sendMounts(ctx context.Context, p *pass.Pass, in translate.
 	request := p.Admitted.MountRequest(p.Pod, in)
 	c.objects.AddMountSecrets(c.runCtx, p.Pod, request.Volumes)
 	return c.claims.Mounts.Send(ctx, forClaims(p), p.AgentPod(), request)
-}
-
-// waitForClients marks the pod as waiting for a suitable Nomad client. The next call of [Controller.RequeueWaiting]
-// requeues the pod.
-func (c *Controller) waitForClients(uid types.UID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.waiting[uid] = struct{}{}
-}
-
-// RequeueWaiting requeues the pods that wait for a claim, or for a Nomad client with their host volume.
-func (c *Controller) RequeueWaiting() {
-	c.mu.Lock()
-	uids := slices.Collect(maps.Keys(c.waiting))
-	clear(c.waiting)
-	c.mu.Unlock()
-	for _, uid := range uids {
-		c.enqueue(uid)
-	}
 }

@@ -9,13 +9,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
-	"k8s.io/client-go/util/workqueue"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
@@ -109,7 +107,7 @@ type Controller struct {
 
 	// The steps share these.
 	pods     *podCache
-	queue    workqueue.TypedRateLimitingInterface[types.UID]
+	queue    *queue
 	jobs     *jobs.Jobs
 	status   *status.Writer
 	marks    *perpod.Map[pass.Marks]
@@ -128,8 +126,7 @@ type Controller struct {
 	// evaluating limits the rate of [Controller.evaluateAgain].
 	evaluating *evaluationLimiter
 	// synced is true after the caches are complete.
-	synced  atomic.Bool
-	backlog backlog
+	synced atomic.Bool
 	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watching a pod's ConfigMaps, Secrets
 	// and claims, and sending the files of a VM.
 	runCtx context.Context
@@ -138,8 +135,6 @@ type Controller struct {
 
 	mu    sync.Mutex
 	guard orphanGuard
-	// waiting has the pods that wait for a claim, or for a Nomad client with their host volume or with room.
-	waiting map[types.UID]struct{}
 
 	// The steps. Each uses only those above it.
 	// end of steps
@@ -151,8 +146,6 @@ const passTimeout = time.Minute
 
 // cleanUpTimeout limits a pass for a deleted pod. Its requests are small, and the next pass may reach another server.
 const cleanUpTimeout = 15 * time.Second
-
-func (c *Controller) enqueue(uid types.UID) { c.queue.Add(uid) }
 
 // Run reconciles pods until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
@@ -180,7 +173,7 @@ func (c *Controller) Run(ctx context.Context) {
 		return
 	}
 	uids := c.jobs.UIDs()
-	c.backlog.fill(uids)
+	c.queue.backlog.fill(uids)
 	c.countSeats(uids)
 	c.synced.Store(true)
 	c.Log.Info("caches synced", "pods", c.pods.count(), "jobs", len(uids))
@@ -194,7 +187,7 @@ func (c *Controller) Run(ctx context.Context) {
 		})
 	})
 	for _, uid := range uids {
-		c.enqueue(uid)
+		c.queue.Add(uid)
 	}
 	wg.Go(func() { c.Fleet.CountRecoveries(ctx, c.RequeueWaiting) })
 	if c.Room != nil {
@@ -229,7 +222,7 @@ func (c *Controller) work(ctx context.Context) {
 		passCtx, cancel := context.WithTimeout(ctx, passTimeout)
 		requeueAfter, err := c.reconcile(passCtx, uid)
 		cancel()
-		c.backlog.passed(uid)
+		c.queue.backlog.passed(uid)
 		c.queue.Done(uid)
 		switch {
 		case ctx.Err() != nil:

@@ -176,7 +176,7 @@ func (c *Controller) findLeftoverVariables(ctx context.Context) error {
 				s.deleted, s.namespace = true, namespace
 				s.hadEphemeral = s.hadEphemeral || ephemeral != ""
 			})
-			c.enqueue(uid)
+			c.queue.Add(uid)
 		}
 		if err != nil {
 			return err

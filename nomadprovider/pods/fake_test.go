@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -237,6 +238,8 @@ type fixture struct {
 	nomad  *fakeNomad
 	clock  *clocktesting.FakeClock
 	events *record.FakeRecorder
+	// workers is for the next controller.
+	workers int
 	// volumes are the paths of the clients' host volumes, by name.
 	volumes map[string][]string
 	// logs are the logs of containers by runtimespec.LogName.
@@ -416,7 +419,7 @@ func (r *fixture) restart() {
 	r.Controller = New(Options{
 		Kube: r.kube, AsNode: connect.NodeClients{"n": r.kube}, Nomad: client, Agents: fakeAgents{r}, Cluster: "c1",
 		Nodes:    []Node{testNode{config.Profile(c.VirtualNodes[0]), r.volumes}},
-		Recorder: r.events, Clock: r.clock, Log: hclog.NewNullLogger(), OrphanGuard: 10 * time.Minute, Workers: 2,
+		Recorder: r.events, Clock: r.clock, Log: hclog.NewNullLogger(), OrphanGuard: 10 * time.Minute, Workers: cmp.Or(r.workers, 2),
 	})
 	r.runCtx = r.t.Context()
 	r.Ledger.Load(nil)

@@ -171,7 +171,7 @@ func (c *Controller) sendVMFiles(
 		c.transfers.Go(func() {
 			defer cancel()
 			send(ctx)
-			c.enqueue(pod.UID)
+			c.queue.Add(pod.UID)
 		})
 	}
 	return wait

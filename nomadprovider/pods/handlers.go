@@ -22,7 +22,7 @@ const reasonImage = "ImageNotUpdated"
 // enqueueWithPolicies adds a pod to the reconcile queue and to the queue of the NetworkPolicy check.
 func (c *Controller) enqueueWithPolicies(uid types.UID) {
 	c.Room.Changed()
-	c.enqueue(uid)
+	c.queue.Add(uid)
 	c.policies.Enqueue(uid)
 }
 
@@ -40,7 +40,7 @@ func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 		c.objectsChanged(pod.UID)
 		return
 	}
-	c.enqueue(pod.UID)
+	c.queue.Add(pod.UID)
 }
 
 // recordImageChanges makes the pod's next pass send its changed images. It records a warning for each container that
@@ -90,7 +90,7 @@ func (c *Controller) podDeleted(x any) {
 // objectsChanged handles a change to a pod's metadata or to an object that the pod refers to.
 func (c *Controller) objectsChanged(uid types.UID) {
 	c.markDirty(uid)
-	c.enqueue(uid)
+	c.queue.Add(uid)
 }
 
 // serviceChanged requeues the pods in the namespace of a Service that have a container waiting for its start.
@@ -105,7 +105,7 @@ func (c *Controller) serviceChanged(x any) {
 		for _, x := range pods {
 			pod := x.(*corev1.Pod)
 			if pod.Status.Phase == corev1.PodPending || slices.ContainsFunc(pod.Status.ContainerStatuses, waiting) {
-				c.enqueue(pod.UID)
+				c.queue.Add(pod.UID)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func (c *Controller) serviceChanged(x any) {
 func (c *Controller) clientChanged(client string) {
 	for _, uid := range c.jobs.OnClient(client) {
 		c.once.Clear(uid, podevents.Client)
-		c.enqueue(uid)
+		c.queue.Add(uid)
 	}
 }
 
@@ -130,7 +130,7 @@ func (c *Controller) AgentConnected(client string) {
 				c.sent.Forget(uid)
 			}
 			if a.NodeID == client {
-				c.enqueue(uid) // the status of an allocation that has ended may wait for the agent's records
+				c.queue.Add(uid) // the status of an allocation that has ended may wait for the agent's records
 			}
 		}
 	}
@@ -139,7 +139,7 @@ func (c *Controller) AgentConnected(client string) {
 // RunChanged requeues a pod after the state of one of its containers has changed.
 func (c *Controller) RunChanged(pod types.UID) {
 	if _, ours := c.jobs.Get(pod); ours {
-		c.enqueue(pod)
+		c.queue.Add(pod)
 	}
 }
 
@@ -172,3 +172,6 @@ func containerRef(pod *corev1.Pod, container string) *corev1.ObjectReference {
 		ResourceVersion: pod.ResourceVersion, FieldPath: field,
 	}
 }
+
+// RequeueWaiting requeues the pods that wait for a claim, or for a Nomad client with their host volume.
+func (c *Controller) RequeueWaiting() { c.queue.requeueWaiting() }

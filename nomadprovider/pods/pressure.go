@@ -24,7 +24,7 @@ func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
 		Free: c.jobs.FreeDisk, Relieved: c.RequeueWaiting,
 		Evict: func(uid types.UID, message string) {
 			c.marks.Update(uid, func(m *pass.Marks) { m.Shortage = message })
-			c.enqueue(uid)
+			c.queue.Add(uid)
 		},
 		Evicted: func(pod *corev1.Pod) bool {
 			m := c.marks.Get(pod.UID)

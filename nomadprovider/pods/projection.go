@@ -53,7 +53,7 @@ func (c *Controller) syncProjection(ctx context.Context, p *pass.Pass) (time.Dur
 		return retry(err)
 	}
 	if !ready {
-		c.backlog.keep(p.Pod.UID)
+		c.queue.backlog.keep(p.Pod.UID)
 		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
 	}
 	if err := c.sendMounts(ctx, p, in); err != nil { // before the files, some of which a VM has in its volumes

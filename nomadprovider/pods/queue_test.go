@@ -25,14 +25,14 @@ func (r *fixture) queuePods(namespace string, phase corev1.PodPhase, uids string
 		pod := &corev1.Pod{Status: corev1.PodStatus{Phase: phase}}
 		pod.Namespace, pod.Name, pod.UID = namespace, string(uid), types.UID(uid)
 		r.cachePod(pod)
-		r.enqueue(pod.UID)
+		r.queue.Add(pod.UID)
 	}
 }
 
 func TestUrgentPodsTakeTurnsWithOthers(t *testing.T) {
 	r := newFixture(t)
-	r.Workers = 10
-	r.queue = r.newQueue()
+	r.workers = 10
+	r.restart()
 	r.queuePods("ns", corev1.PodRunning, "abcd")
 	r.queuePods("ns", corev1.PodPending, "XY")
 	if got := r.taken(); got != "XaYbcd" {
@@ -42,11 +42,11 @@ func TestUrgentPodsTakeTurnsWithOthers(t *testing.T) {
 
 func TestNamespaceLeavesWorkersToOthers(t *testing.T) {
 	r := newFixture(t)
-	r.Workers = 5
-	r.queue = r.newQueue()
+	r.workers = 5
+	r.restart()
 	r.queuePods("flood", corev1.PodRunning, "abcdef")
 	r.jobs.Registered("g", allocs.Job{ID: "g", Name: "flood/deleted"})
-	r.enqueue("g")
+	r.queue.Add("g")
 	r.queuePods("shop", corev1.PodRunning, "X")
 	if got := r.taken(); got != "aXbcd" {
 		t.Errorf("the workers got %s", got)

@@ -61,8 +61,8 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	if p.LacksNetwork() {
 		failed := c.jobs.ReadNetwork(ctx, pass.PodAlloc(pod, entry))
 		if failed == nil {
-			c.backlog.keep(uid)
-			c.enqueue(uid)
+			c.queue.backlog.keep(uid)
+			c.queue.Add(uid)
 			return 0, nil
 		}
 		out.add(0, failed)
@@ -84,7 +84,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, claimsErr error) (time.Duration, error) {
 	switch v.Step {
 	case pass.AwaitNode:
-		c.waitForClients(p.Pod.UID)
+		c.queue.waitForClients(p.Pod.UID)
 		return 0, nil
 	case pass.EndLost:
 		return c.endLost(ctx, p)
@@ -146,7 +146,7 @@ func (c *Controller) awaitClaims(
 func (c *Controller) run(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	retryDrain := c.drain(ctx, p)
 	if !p.Seen.Reported && !p.Alloc.ClientTerminalStatus() {
-		c.backlog.keep(p.Pod.UID)
+		c.queue.backlog.keep(p.Pod.UID)
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
 	requeueAfter, err := c.sync(ctx, p)

@@ -29,7 +29,7 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 	needed, changed := p.GrowthFor(r.Allocated).Max(p.GrowthFor(r.Actual)), !slices.Equal(wanted, r.Allocated)
 	if changed {
 		allocate(r.Allocated)
-		c.waitForClients(p.Pod.UID)
+		c.queue.waitForClients(p.Pod.UID)
 		if r.Pending = p.Infeasible(); r.Pending == "" {
 			r.Deferred, r.Pending = true, c.Fleet.RefusesResize(p.Pod, &p.Profile)
 		}
@@ -54,7 +54,7 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 		p.SetSize(allocate(wanted))
 		c.markDirty(p.Pod.UID)
 		if len(p.Profile.Limits) > 0 {
-			c.RequeueWaiting()
+			c.queue.requeueWaiting()
 		}
 	}
 	return requeueAfter, err

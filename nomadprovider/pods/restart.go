@@ -59,7 +59,7 @@ func (c *Controller) restartReplaced(ctx context.Context, p *pass.Pass) (time.Du
 			return 0, err
 		}
 		c.replaced.Swap(p.Pod.UID, perpod.With(sent, k.Task, k.Run.ID))
-		c.enqueue(p.Pod.UID) // the states of the others are old by now
+		c.queue.Add(p.Pod.UID) // the states of the others are old by now
 		break
 	}
 	return 0, nil

@@ -26,7 +26,7 @@ const holdPoll = 100 * time.Millisecond
 
 // awaitRoom reports that a pod waits for room on a client.
 func (c *Controller) awaitRoom(ctx context.Context, p *pass.Pass, why string) (time.Duration, error) {
-	c.waitForClients(p.Pod.UID)
+	c.queue.waitForClients(p.Pod.UID)
 	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonUnplaced,
 		"No Nomad client can run the pod: "+why)
 	facts := p.Facts()
@@ -86,7 +86,7 @@ func (s sharing) Resubmit(client string) (rivals bool) {
 		if pod := s.pods.get(uid); pod != nil {
 			if missing, outdated := s.compare(pod, entry); outdated {
 				rivals = rivals || slices.Contains(missing, client)
-				s.enqueue(uid)
+				s.queue.Add(uid)
 			}
 		}
 	}

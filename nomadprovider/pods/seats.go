@@ -35,7 +35,7 @@ func (c *Controller) updateSeat(p *pass.Pass) {
 
 func (c *Controller) releaseSeat(uid types.UID) {
 	if c.Fleet.Release(uid) {
-		c.RequeueWaiting()
+		c.queue.requeueWaiting()
 	}
 }
 
@@ -56,7 +56,7 @@ func (c *Controller) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 	if p.Alloc != nil || p.Entry.Unplaced == "" {
 		return nil
 	}
-	c.waitForClients(p.Pod.UID)
+	c.queue.waitForClients(p.Pod.UID)
 	_, outdated := sharing{c}.compare(p.Pod, p.Entry)
 	switch {
 	case outdated || c.Fleet.RoomAgain(p.Pod, p.Entry.Failure, &p.Profile):

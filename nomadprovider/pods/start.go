@@ -76,7 +76,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	}
 	if reserved = c.claims.Reserve(holder); !reserved {
 		c.releaseSeat(p.Pod.UID)
-		c.enqueue(p.Pod.UID)
+		c.queue.Add(p.Pod.UID)
 		return 0, nil
 	}
 	c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Registered = c.Clock.Now() })
@@ -130,7 +130,7 @@ func (c *Controller) inputs(p *pass.Pass) (in translate.Inputs, ready bool, err 
 	in.NewImages, in.TrustBundles, in.Size = p.FollowsImages(), c.objects.TrustBundles(p.Pod), p.Resize.Allocated
 	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.Pod.UID)
 	if in.Claims = c.objects.Claims(p.Pod); len(in.Claims) > 0 {
-		c.waitForClients(p.Pod.UID) // call this before HostVolume, so that no client change is missed
+		c.queue.waitForClients(p.Pod.UID) // call this before HostVolume, so that no client change is missed
 	}
 	for name, claim := range in.Claims {
 		if claim.Volume == nil {

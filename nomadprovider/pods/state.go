@@ -44,11 +44,8 @@ func (c *Controller) forget(uid types.UID) {
 	} {
 		step.Forget(uid)
 	}
-	c.mu.Lock()
-	delete(c.waiting, uid)
-	c.mu.Unlock()
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)
-	c.queue.Forget(uid)
+	c.queue.drop(uid)
 }

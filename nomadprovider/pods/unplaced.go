@@ -75,7 +75,7 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAf
 	if len(waiting) == 0 {
 		return 0, nil
 	}
-	c.waitForClients(uid)
+	c.queue.waitForClients(uid)
 	interval := evaluationInterval
 	if assume.CSIClaimed.In(p.Entry.Unplaced) {
 		interval = claimedInterval

@@ -36,7 +36,6 @@ func New(o Options) *Controller {
 		once: podevents.New(o.Recorder), services: o.Caches.Core().V1().Services().Lister(),
 		probes:     newProbeMetrics(o.Nodes),
 		encoding:   share.NewSemaphore(mostEncoded*3/2, mostEncoded),
-		waiting:    map[types.UID]struct{}{},
 		evaluating: newEvaluationLimiter(),
 	}
 	addShared(c)
@@ -51,8 +50,9 @@ func addShared(c *Controller) {
 		UpdateFunc: func(old, x any) { c.podUpdated(old.(*corev1.Pod), x.(*corev1.Pod)) },
 		DeleteFunc: c.podDeleted,
 	})
-	c.queue = c.newQueue()
-	jobCache := allocs.New(c.Nomad, c.pods.namespaces, c.Cluster, c.enqueue, c.Log.Named("allocs"))
+	jobOf := func(uid types.UID) allocs.Job { entry, _ := c.jobs.Get(uid); return entry.Job }
+	c.queue = newQueue(c.pods, jobOf, c.Clock, c.Workers)
+	jobCache := allocs.New(c.Nomad, c.pods.namespaces, c.Cluster, c.queue.Add, c.Log.Named("allocs"))
 	jobCache.WentBack = c.WentBack
 	c.jobs = jobs.New(jobCache, c.Nomad, c.Cluster, c.Fleet, c.Log, func(uid types.UID, e allocs.Entry) bool {
 		return c.claims.AnchorsClient(uid, e)
