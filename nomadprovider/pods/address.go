@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -54,15 +53,6 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Jo
 		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
 	}
 	return false, errors.Join(err, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, pending))
-}
-
-// keptAddress returns the address that a VM was admitted with. Without a job, only the pod's status has it.
-func (c *Controller) keptAddress(pod *corev1.Pod) netip.Addr {
-	entry, registered := c.jobs.Get(pod.UID)
-	if a, _ := netip.ParseAddr(pod.Status.PodIP); !registered && vmaddress.Valid(a) && podaddress.Claim(pod) != "" {
-		return a
-	}
-	return c.admitted(pod, entry.Job).Address
 }
 
 // routeAddress brings the address of a VM to its allocation, once that has the reservation.

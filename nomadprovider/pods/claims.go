@@ -22,11 +22,11 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 		Namespaces: c.pods.namespaces, Clock: c.Clock, Pod: c.pods.get,
 		Entry: func(uid types.UID) allocs.Entry {
 			entry, _ := c.jobs.Get(uid)
-			return c.withConfirmedEnds(entry)
+			return c.observer.withConfirmedEnds(entry)
 		},
 		OwnKernel: func(pod *corev1.Pod) bool {
 			entry, _ := c.jobs.Get(pod.UID)
-			admitted := c.admitted(pod, entry.Job)
+			admitted := c.observer.admitted(pod, entry.Job)
 			return admitted.Sandbox || admitted.VMPod
 		},
 		Watch:  func(pod *corev1.Pod) bool { return c.objects.Watch(c.runCtx, pod) },
@@ -44,8 +44,8 @@ func forClaims(p *pass.Pass) podclaims.Pod {
 // loadLedger tells the Keeper about the jobs from before this leader.
 func (c *Controller) loadLedger(ctx context.Context) {
 	c.claims.Load(ctx, podclaims.Existing{
-		UIDs: c.jobs.UIDs, Admit: c.loadRecord, Lost: c.lostPods, Address: c.keptAddress,
-		IsVM: func(pod *corev1.Pod) bool { return c.driver(pod) == translate.DriverQemu },
+		UIDs: c.jobs.UIDs, Admit: c.observer.loadRecord, Lost: c.observer.lostPods, Address: c.observer.keptAddress,
+		IsVM: func(pod *corev1.Pod) bool { return c.observer.driver(pod) == translate.DriverQemu },
 	})
 }
 

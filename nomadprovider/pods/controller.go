@@ -137,6 +137,7 @@ type Controller struct {
 	guard orphanGuard
 
 	// The steps. Each uses only those above it.
+	observer *observer
 	// end of steps
 }
 

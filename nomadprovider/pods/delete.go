@@ -27,7 +27,7 @@ func (c *Controller) terminate(ctx context.Context, p *pass.Pass) (time.Duration
 		return c.terminateUnplaced(ctx, p)
 	}
 	requeueAfter, err := c.endContainers(ctx, p, podview.GracePeriod(p.Pod))
-	_ = c.readOutputs(ctx, p) // a missing message must not delay the deletion
+	_ = c.observer.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := p.Facts()
 	status := translate.Status(p.Pod, p.Alloc, facts)
 	if err == nil && len(liveAll(p.Entry)) == 0 || c.endOverdue(ctx, p) {
@@ -79,7 +79,7 @@ func (c *Controller) markDeleted(pod *corev1.Pod) {
 	c.expectNoJob(pod.UID, namespace)
 	c.deletions.Swap(pod.UID, deletion{
 		deleted: true, forced: pass.DeletedByForce(pod), hadEphemeral: len(pod.Spec.EphemeralContainers) > 0,
-		namespace: namespace, driver: c.driver(pod), pod: pod,
+		namespace: namespace, driver: c.observer.driver(pod), pod: pod,
 	})
 }
 

@@ -45,7 +45,7 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAf
 	}
 	if finished(p.Pod) {
 		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
-		err := c.readOutputs(ctx, p)
+		err := c.observer.readOutputs(ctx, p)
 		_, _, wait := p.StatusView()
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 		status := *p.Pod.Status.DeepCopy()

@@ -313,8 +313,8 @@ func (r *fixture) newPass(pod *corev1.Pod, e allocs.Entry, registered bool) *pas
 			r.mirror(a)
 		}
 	}
-	p := r.observe(pod, e, registered)
-	r.remember(p)
+	p := r.observer.observe(pod, e, registered)
+	r.observer.remember(p)
 	return p
 }
 
@@ -598,7 +598,7 @@ func (r *fixture) addJob(uid types.UID, name string) allocs.Entry {
 	j.ID, j.Name = translate.JobID("c1", uid), name
 	j.Admission = dockerRecord
 	if pod := r.pods.get(uid); pod != nil {
-		j.Admission = fmt.Sprintf(`{"driver":%q}`, r.driver(pod))
+		j.Admission = fmt.Sprintf(`{"driver":%q}`, r.observer.driver(pod))
 	}
 	r.jobs.Registered(uid, j)
 	return allocs.Entry{Job: j}

@@ -179,7 +179,7 @@ func (c *Controller) sendVMFiles(
 
 // filesSent records the result of sending files. It returns the retry delay after a failure, or else 0.
 func (c *Controller) filesSent(pod *corev1.Pod, alloc string, sent files, err error) (wait time.Duration) {
-	if err == nil && c.driver(pod) == translate.DriverQemu {
+	if err == nil && c.observer.driver(pod) == translate.DriverQemu {
 		c.status.Reach(pod.UID, status.PodHasImage)
 	}
 	if err == nil {

@@ -90,13 +90,7 @@ func (c *Controller) agentMayReturn(id string, err error) bool {
 	if answer, ok := errors.AsType[*agents.Error](err); ok && answer.Status != http.StatusServiceUnavailable {
 		return false
 	}
-	return c.expectsAgent(id)
-}
-
-// expectsAgent reports whether a client has an agent as far as Nomad knows, even if it is unreachable.
-func (c *Controller) expectsAgent(id string) bool {
-	client, _ := c.Fleet.Client(id)
-	return client.ID != "" && !c.Fleet.LacksAgent(id)
+	return c.observer.expectsAgent(id)
 }
 
 // endContainers stops all containers of a pod. Containers that still run after the grace period are killed.
@@ -160,7 +154,7 @@ func (c *Controller) endForced(ctx context.Context, uid types.UID, entry allocs.
 		return 0
 	}
 	a := live(entry)[0]
-	if !c.activity(a).Working() || a.ClientStatus == api.AllocClientStatusUnknown {
+	if !c.observer.activity(a).Working() || a.ClientStatus == api.AllocClientStatusUnknown {
 		return 0
 	}
 	if err := c.askAgent(ctx, uid, agents.Pod{Client: a.NodeID, Allocation: a.ID}, podview.ShortestGrace); err != nil {

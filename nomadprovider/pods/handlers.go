@@ -64,7 +64,7 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 		started := slices.ContainsFunc(statuses, func(s corev1.ContainerStatus) bool {
 			return s.ContainerID != "" && (s.Name == ct.Name || entry.Job.Layout < translate.LayoutInputs)
 		})
-		if started && !c.observe(pod, entry, true).FollowsImages() {
+		if started && !c.observer.observe(pod, entry, true).FollowsImages() {
 			c.Recorder.Eventf(pod, corev1.EventTypeWarning, reasonImage,
 				"Container %s keeps its image until the pod is recreated: it is a VM or a mock, or its job or its client is "+
 					"from an earlier release", ct.Name)

@@ -3,17 +3,14 @@ package pods
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -25,7 +22,7 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 		if !stopped || !podview.Untouched(a) {
 			continue
 		}
-		if c.agentSawStart(entry.Job, a) {
+		if c.observer.agentSawStart(entry.Job, a) {
 			continue // an old agent would take over Nomad's stop, and exit code 0 would then count as a success
 		}
 		err := c.agents.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID})
@@ -33,17 +30,6 @@ func (c *Controller) cancelStarts(ctx context.Context, entry allocs.Entry) {
 			c.Log.Debug("canceling the start of an allocation failed", "allocation", a.ID, "error", err)
 		}
 	}
-}
-
-// agentSawStart reports whether the agent has reported the start of a container. Nomad's report can be seconds later.
-func (c *Controller) agentSawStart(job allocs.Job, a *api.Allocation) bool {
-	uid, _, _ := translate.Owner(c.Cluster, job.ID)
-	pod := c.pods.get(uid)
-	return pod != nil && slices.ContainsFunc(pass.ContainersOf(pod), func(ct *corev1.Container) bool {
-		name := agentapi.ContainerName(a.ID, translate.TaskName(ct.Name))
-		runs, _ := c.agents.Runs(a.NodeID, []string{name})
-		return !runs[name].Started.IsZero()
-	})
 }
 
 // killRetry is the delay between two attempts to kill a container.

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -116,18 +115,13 @@ func (c *Controller) checkLeftovers(ctx context.Context) {
 	}
 }
 
-// endMissed reports whether the containers of stopped allocations have ended, although Nomad does not say so.
-func (c *Controller) endMissed(left []*api.Allocation) bool {
-	return len(left) > 0 && !slices.ContainsFunc(left, func(a *api.Allocation) bool { return !c.activity(a).Ended(a) })
-}
-
 // endOverdue reports whether a deleted pod has ended, and Nomad has failed to say so for a while.
 //
 // A client that learns late of the job's stop restarts a container. So the agent must first prevent that, and only
 // its records in a later pass count.
 func (c *Controller) endOverdue(ctx context.Context, p *pass.Pass) bool {
 	e, left := c.endings.Get(p.Pod.UID), liveAll(p.Entry)
-	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.endMissed(left) {
+	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.observer.endMissed(left) {
 		return false
 	}
 	if e.byAgent || e.blocked {
@@ -146,9 +140,9 @@ func (c *Controller) endOverdue(ctx context.Context, p *pass.Pass) bool {
 // purgeEnded purges the stopped jobs of a deleted pod whose end Nomad has missed.
 func (c *Controller) purgeEnded(ctx context.Context, uid types.UID) {
 	entry, _ := c.jobs.Get(uid)
-	entry = c.withConfirmedEnds(entry)
+	entry = c.observer.withConfirmedEnds(entry)
 	for _, job := range append(slices.Collect(maps.Values(entry.Ephemeral)), entry) {
-		if !job.Job.Stopped || !c.endMissed(live(job)) {
+		if !job.Job.Stopped || !c.observer.endMissed(live(job)) {
 			continue
 		}
 		c.Log.Info("purging a job whose end Nomad has missed", "job", job.Job.ID)

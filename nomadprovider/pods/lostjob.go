@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -30,8 +28,6 @@ const lostRetry = 2 * time.Second
 
 // lostJob is the progress of a pod that has lost its job.
 type lostJob struct {
-	// clients has the IDs of the clients that may have the containers.
-	clients []string
 	// silent is since when no agent answers.
 	silent time.Time
 	// blocked is when the agent has agreed to start no more containers.
@@ -52,7 +48,7 @@ func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, 
 	}
 	var clients []string
 	if _, knowsClients := c.Fleet.Client(""); knowsClients && p.Driver != translate.DriverMock {
-		if clients = c.clientsOfLost(p.Pod); len(clients) == 0 {
+		if clients = c.observer.clientsOfLost(p.Pod); len(clients) == 0 {
 			return c.awaitLost(ctx, p, "", message)
 		}
 	}
@@ -84,7 +80,7 @@ func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, 
 
 // stopLost makes the agent of a client stop the containers of a pod, and reports whether they have ended.
 func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message string) (ended bool, err error) {
-	runs := c.runsOfLost(p.Pod, client)
+	runs := c.observer.runsOfLost(p.Pod, client)
 	if len(runs) == 0 {
 		return true, nil
 	}
@@ -133,70 +129,4 @@ func (c *Controller) awaitLost(ctx context.Context, p *pass.Pass, id, message st
 		return lostRetry, c.status.DeletePod(ctx, p.Pod, nil)
 	}
 	return lostRetry, nil
-}
-
-// allocationsOf returns the allocation in a pod's status for each of its containers, by the agent's name for that.
-func allocationsOf(pod *corev1.Pod) map[string]string {
-	all := map[string]string{}
-	add := func(allocation, container string) {
-		all[agentapi.ContainerName(allocation, translate.TaskName(container))] = allocation
-	}
-	for _, ct := range pass.ContainersOf(pod) {
-		add(translate.AllocID(&pod.Status), ct.Name)
-	}
-	for _, s := range pod.Status.EphemeralContainerStatuses {
-		add(translate.ContainerAlloc(s.ContainerID), s.Name)
-	}
-	return all
-}
-
-// runsOfLost returns the records that the agent of a client has of the containers in a pod's status.
-func (c *Controller) runsOfLost(pod *corev1.Pod, client string) map[string]agentapi.Run {
-	runs, _ := c.agents.Runs(client, slices.Collect(maps.Keys(allocationsOf(pod))))
-	return runs
-}
-
-// clientsOfLost returns the IDs of the clients that may have the containers of a pod without a job. Unless an agent has
-// reported them, only the name and the address of their client are known. Neither is unique, and users can change the
-// name, so both must match.
-func (c *Controller) clientsOfLost(pod *corev1.Pod) (ids []string) {
-	name := pod.Annotations[translate.AnnotationClient]
-	for _, client := range c.Fleet.Clients() {
-		if len(c.runsOfLost(pod, client.ID)) > 0 {
-			ids = []string{client.ID}
-			break
-		}
-		if client.HostIP == pod.Status.HostIP && client.Name == cmp.Or(name, client.Name) {
-			ids = append(ids, client.ID)
-		}
-	}
-	if h, _ := c.Ledger.Get(pod.UID); h.Client != "" && !slices.Contains(ids, h.Client) {
-		if _, gone := c.Fleet.Client(h.Client); !gone {
-			ids = append(ids, h.Client)
-		}
-	}
-	return c.lostJobs.Update(pod.UID, func(l *lostJob) {
-		if len(ids) > 0 { // otherwise, they may have been purged
-			l.clients = ids
-		}
-	}).clients
-}
-
-// lostPods is [podclaims.Existing.Lost]. Of several clients, it names one whose agent has not answered.
-func (c *Controller) lostPods() map[*corev1.Pod]string {
-	lost := map[*corev1.Pod]string{}
-	for node := range c.pods.nodes {
-		for _, pod := range c.pods.on(node) {
-			if entry, _ := c.jobs.Get(pod.UID); !pass.LostAllocation(pod, entry) {
-				continue
-			}
-			lost[pod] = ""
-			for _, client := range c.clientsOfLost(pod) {
-				if lost[pod] == "" || !c.Fleet.AgentConnected(client) {
-					lost[pod] = client
-				}
-			}
-		}
-	}
-	return lost
 }

@@ -24,17 +24,17 @@ const (
 )
 
 // readOutputs adds the termination messages that come from the output of containers to a pass.
-func (c *Controller) readOutputs(ctx context.Context, p *pass.Pass) error {
+func (ob *observer) readOutputs(ctx context.Context, p *pass.Pass) error {
 	var errs []error
 	for _, k := range p.Containers {
-		if err := c.readOutput(ctx, p, k); err != nil {
+		if err := ob.readOutput(ctx, p, k); err != nil {
 			errs = append(errs, fmt.Errorf("read the termination message of container %q: %w", k.Spec.Name, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (c *Controller) readOutput(ctx context.Context, p *pass.Pass, k *podview.Container) (err error) {
+func (ob *observer) readOutput(ctx context.Context, p *pass.Pass, k *podview.Container) (err error) {
 	exit, known := k.LastExit()
 	log, stderr := k.Outputs(exit)
 	if !known || !log && !stderr {
@@ -42,25 +42,25 @@ func (c *Controller) readOutput(ctx context.Context, p *pass.Pass, k *podview.Co
 	}
 	var fromLog, fromQemu string
 	if stderr {
-		fromQemu, err = c.agents.Errors(ctx, k.Alloc.NodeID, k.Name())
+		fromQemu, err = ob.agents.Errors(ctx, k.Alloc.NodeID, k.Name())
 	}
 	if log && err == nil {
-		fromLog, err = c.logTail(ctx, p.Pod, k.Spec.Name, k.Alloc.NodeID, k.Run.Running())
+		fromLog, err = ob.logTail(ctx, p.Pod, k.Spec.Name, k.Alloc.NodeID, k.Run.Running())
 	}
 	if err == nil {
 		output := podview.Output{Started: exit.Started, Text: lastLines([]byte(fromLog + fromQemu))}
 		p.SetOutputs(perpod.With(p.Seen.Outputs, k.Task, output))
-		c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Outputs = p.Seen.Outputs })
+		ob.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Outputs = p.Seen.Outputs })
 	}
 	return err
 }
 
 // logTail returns the last lines of a container's log. If previous is true, it reads the log from before the last
 // restart.
-func (c *Controller) logTail(
+func (ob *observer) logTail(
 	ctx context.Context, pod *corev1.Pod, container, client string, previous bool,
 ) (string, error) {
-	log, err := c.agents.Log(ctx, client, agentapi.LogRequest{
+	log, err := ob.agents.Log(ctx, client, agentapi.LogRequest{
 		Previous: previous,
 		Name:     runtimespec.LogName(pod.Namespace, pod.Name, string(pod.UID), container),
 		Options:  corev1.PodLogOptions{TailLines: new(int64(messageLogLines))},

@@ -42,7 +42,7 @@ func (c *Controller) podsOn(client string) (all []diskwatch.Pod) {
 			continue
 		}
 		if a := pass.PodAlloc(pod, entry); a != nil && a.NodeID == client {
-			p := c.observe(pod, entry, registered)
+			p := c.observer.observe(pod, entry, registered)
 			all = append(all, diskwatch.Pod{
 				Pod: p.Pod, Alloc: a, VM: p.Driver == translate.DriverQemu, Claims: c.objects.Claims(p.Pod),
 				// The agent forgets a container when its allocation's directory is gone.

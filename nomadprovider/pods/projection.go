@@ -3,10 +3,13 @@ package pods
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -107,4 +110,15 @@ func (c *Controller) markProjected(uid types.UID, items []translate.Item, refres
 			s.refreshAt = c.Clock.Now().Add(refreshAfter)
 		}
 	})
+}
+
+const reasonIgnored = "AnnotationIgnored"
+
+// recordIgnored records an event for each change of annotations that has no effect.
+func (c *Controller) recordIgnored(p *pass.Pass) {
+	seen := c.annotated.Swap(p.Pod.UID, annotations.Free.Replace(p.Current.Annotations, nil))
+	if names := p.Admitted.Ignored(p.Current, seen); len(names) > 0 {
+		c.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, reasonIgnored,
+			"The change of %s has no effect on this pod: recreate the pod", pass.Truncate(strings.Join(names, ", "), 800))
+	}
 }

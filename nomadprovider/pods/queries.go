@@ -59,7 +59,7 @@ type Run struct {
 // Runs returns the running containers of a pod, including ephemeral ones.
 func (c *Controller) Runs(pod *corev1.Pod) []Run {
 	entry, registered := c.jobs.Get(pod.UID)
-	return runningContainers(c.observe(pod, entry, registered))
+	return runningContainers(c.observer.observe(pod, entry, registered))
 }
 
 func runningContainers(p *pass.Pass) (out []Run) {

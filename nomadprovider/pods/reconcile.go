@@ -42,13 +42,13 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
 	c.cancelStarts(ctx, entry)
 	c.breakSilence(ctx, uid, pod, entry)
-	entry = c.withConfirmedEnds(entry)
+	entry = c.observer.withConfirmedEnds(entry)
 	if pod == nil {
 		c.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)
 	}
 	if registered {
-		if err := c.loadRecord(ctx, pod, entry.Job); err != nil {
+		if err := c.observer.loadRecord(ctx, pod, entry.Job); err != nil {
 			return 0, err
 		}
 	}
@@ -56,7 +56,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		entry.Allocs = nil // the others are second copies
 	}
 
-	p := c.observe(pod, entry, registered)
+	p := c.observer.observe(pod, entry, registered)
 	p.Lost = lost
 	if p.LacksNetwork() {
 		failed := c.jobs.ReadNetwork(ctx, pass.PodAlloc(pod, entry))
@@ -77,7 +77,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		out.add(0, c.releaseUnusedGrowth(ctx, p))
 	}
 	out.add(c.act(ctx, p, v, claimsErr))
-	return sooner(v.Within, c.remember(p)), nil
+	return sooner(v.Within, c.observer.remember(p)), nil
 }
 
 // act takes the step of a verdict. claimsErr is the error of [podclaims.Keeper.Keep] in this pass.
@@ -165,7 +165,7 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 	out.add(c.reportDone(ctx, p))
 	out.add(c.repeatInit(ctx, p))
 	out.add(c.restartReplaced(ctx, p))
-	out.add(0, c.readOutputs(ctx, p))
+	out.add(0, c.observer.readOutputs(ctx, p))
 
 	_, delay, exitPending := p.StatusView()
 	out.add(exitPending, nil)
@@ -227,3 +227,5 @@ func sooner(a, b time.Duration) time.Duration {
 	}
 	return a
 }
+
+var live, liveAll, finished = podview.Live, podview.LiveAll, podview.Finished

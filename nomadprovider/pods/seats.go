@@ -45,7 +45,7 @@ func (c *Controller) countSeats(uids []types.UID) {
 		if pod := c.pods.get(uid); pod != nil {
 			entry, registered := c.jobs.Get(uid)
 			// The pod's first pass has the same panic, and reports it.
-			_ = panics.Catch(func() error { c.updateSeat(c.observe(pod, entry, registered)); return nil })
+			_ = panics.Catch(func() error { c.updateSeat(c.observer.observe(pod, entry, registered)); return nil })
 		}
 	}
 }

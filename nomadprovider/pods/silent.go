@@ -58,5 +58,5 @@ func (c *Controller) needsRecords(uid types.UID, pod *corev1.Pod, job allocs.Job
 	case pod == nil:
 		return !c.guard.leftovers.has(uid) || c.agents.PodRuns(a.NodeID, uid)
 	}
-	return translate.AllocID(&pod.Status) != "" || c.agentSawStart(job, a)
+	return translate.AllocID(&pod.Status) != "" || c.observer.agentSawStart(job, a)
 }

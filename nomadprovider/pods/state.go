@@ -8,7 +8,6 @@ import (
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	admissions  perpod.Map[jobRecord]         // admitted.go
 	annotated   perpod.Map[map[string]string] // admitted.go: the annotations that it has seen
 	invalidJobs perpod.Map[bool]              // reject.go
 	avoided     perpod.Map[*[]string]         // room.go: the clients that the job avoids
@@ -37,13 +36,14 @@ func (c *Controller) forget(uid types.UID) {
 	c.claims.Forget(uid)
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
-		c.marks, &c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.admissions, &c.annotated,
+		&c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.annotated,
 		&c.avoided, &c.retries, &c.projections, &c.files,
 		&c.endings, &c.deletions,
 		&c.invalidJobs, &c.lostJobs, &c.silences,
 	} {
 		step.Forget(uid)
 	}
+	c.observer.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

@@ -29,13 +29,13 @@ func (c *Controller) killStrays(ctx context.Context, uid types.UID, entry allocs
 		all = append(all, job.Allocs...)
 	}
 	for _, a := range all {
-		if !a.ClientTerminalStatus() || c.sent.Get(uid, a.ID).StraysKilled || !c.expectsAgent(a.NodeID) {
+		if !a.ClientTerminalStatus() || c.sent.Get(uid, a.ID).StraysKilled || !c.observer.expectsAgent(a.NodeID) {
 			continue
 		}
 		if client, _ := c.Fleet.Client(a.NodeID); fleet.Unreachable(client) {
 			continue
 		}
-		names := c.activity(a).Strays(a)
+		names := c.observer.activity(a).Strays(a)
 		for _, name := range names {
 			if err := c.agents.KillStray(ctx, a.NodeID, name); err != nil {
 				return fmt.Errorf("a container may still run on Nomad client %s: start Docker and the agent there: %w",
@@ -66,5 +66,5 @@ func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry all
 		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: pass.ReasonFailedSync, Message: why.Error(),
 		LastTransitionTime: metav1.NewTime(c.Clock.Now()), ObservedGeneration: pod.Generation,
 	}
-	return c.status.Patch(ctx, c.observe(pod, entry, true), *status)
+	return c.status.Patch(ctx, c.observer.observe(pod, entry, true), *status)
 }

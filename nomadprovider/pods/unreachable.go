@@ -6,14 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -23,37 +20,6 @@ const (
 	reasonDisconnected   = "NomadClientDisconnected"
 	reasonEvictionPaused = "EvictionPaused"
 )
-
-// withConfirmedEnds returns a copy of the entry in which an allocation has ended only if its containers cannot run any
-// more. Such an allocation has the status "lost". One whose containers might still run has the status "unknown".
-// Nomad's own choice between the two depends on when the client's heartbeats stopped.
-func (c *Controller) withConfirmedEnds(entry allocs.Entry) allocs.Entry {
-	for i, a := range entry.Allocs { // the slice and the map are already copies
-		changed := *a
-		if a.ClientStatus == api.AllocClientStatusPending && podview.Lost(a) {
-			changed.ClientStatus = api.AllocClientStatusLost // a client that restarts can leave it pending forever
-		}
-		if changed.ClientStatus != api.AllocClientStatusLost && changed.ClientStatus != api.AllocClientStatusUnknown {
-			continue
-		}
-		switch client, gone := c.Fleet.Client(a.NodeID); {
-		case gone:
-			changed.ClientStatus = api.AllocClientStatusLost
-		case client.ID != "" && (client.Status != api.NodeStatusReady || client.Agent != "" && c.activity(a).MayRun()):
-			changed.ClientStatus = api.AllocClientStatusUnknown
-		}
-		entry.Allocs[i] = &changed
-	}
-	for name, e := range entry.Ephemeral {
-		entry.Ephemeral[name] = c.withConfirmedEnds(e)
-	}
-	return entry
-}
-
-// activity returns what the agent knows of an allocation.
-func (c *Controller) activity(a *api.Allocation) podview.Activity {
-	return podview.Activity{Runs: c.runsOf(a), Current: c.Fleet.AgentConnected(a.NodeID)}
-}
 
 // awaitClient reconciles a pod whose client is unreachable. The pod is not ready, so that Services send it no traffic.
 // If it is deleted, it stays Terminating, and its job keeps running until the agent can stop the containers.

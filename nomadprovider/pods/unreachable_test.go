@@ -49,7 +49,7 @@ func testLostWhileRunning(t *testing.T, status string) {
 		r.setFleet(fleet.New(client, func(string) bool { return connected }, r.clock))
 		e := entry(status, tasks{"web": running(0, epoch)})
 		e.Allocs[0].DesiredDescription = "alloc is lost since its node is down"
-		p := r.newPass(r.read(pod), r.withConfirmedEnds(e), true)
+		p := r.newPass(r.read(pod), r.observer.withConfirmedEnds(e), true)
 		p.Lost = true
 		wait := r.must(r.disrupt(ctx, p, p.Disruption()))
 		if s := r.read(pod).Status; s.Phase != phase || s.Reason != pass.ReasonAllocLost {

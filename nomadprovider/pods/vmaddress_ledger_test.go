@@ -23,7 +23,7 @@ func TestAddressWithoutRecord(t *testing.T) {
 	r.jobs.Registered(vm.UID, job)
 	r.place(vm.UID, "x", "running")
 	r.reloadLedger()
-	if got := r.admitted(vm, job).Address; got != address {
+	if got := r.observer.admitted(vm, job).Address; got != address {
 		t.Fatalf("the VM was admitted with %s", got)
 	}
 	h, _ := r.Ledger.Get(vm.UID)

@@ -79,4 +79,8 @@ func addShared(c *Controller) {
 
 // addSteps gives each step what it uses.
 func addSteps(c *Controller) {
+	c.observer = &observer{
+		fleet: c.Fleet, clock: c.Clock, cluster: c.Cluster, ledger: c.Ledger, jobs: c.jobs, pods: c.pods,
+		marks: c.marks, agents: c.agents,
+	}
 }
