@@ -58,7 +58,7 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Jo
 // routeAddress brings the address of a VM to its allocation, once that has the reservation.
 func (c *Controller) routeAddress(ctx context.Context, p *pass.Pass) error {
 	address := p.Admitted.Address
-	if !address.IsValid() || p.Alloc == nil || p.Alloc.ClientTerminalStatus() || !c.objects.Watch(c.runCtx, p.Pod) {
+	if !address.IsValid() || p.Alloc == nil || p.Alloc.ClientTerminalStatus() || !c.deliverer.watch(p.Pod) {
 		return nil
 	}
 	pv := c.objects.Volume(p.Pod, podaddress.Claim(p.Pod))

@@ -60,11 +60,11 @@ func TestFilesGrowAboveTheLimit(t *testing.T) {
 func TestPanicFailsOnePass(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)
-	services := r.services
-	r.services = nil
+	services := r.deliverer.services
+	r.deliverer.services = nil
 	if _, err := r.reconcile(ctx, pod.UID); err == nil || !strings.Contains(err.Error(), "nil pointer") {
 		t.Errorf("got %v", err)
 	}
-	r.services = services
+	r.deliverer.services = services
 	r.must(r.reconcile(ctx, pod.UID))
 }

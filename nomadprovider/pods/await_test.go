@@ -42,5 +42,5 @@ func (r *fixture) wantQueued() {
 // waitForObjects waits until the objects that the pod refers to have been read.
 func (r *fixture) waitForObjects(pod *corev1.Pod) {
 	r.t.Helper()
-	r.waitUntil("the pod's objects are read", func() bool { return r.objects.Watch(r.runCtx, pod) })
+	r.waitUntil("the pod's objects are read", func() bool { return r.objects.Watch(r.deliverer.runCtx, pod) })
 }

@@ -29,7 +29,7 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 			admitted := c.observer.admitted(pod, entry.Job)
 			return admitted.Sandbox || admitted.VMPod
 		},
-		Watch:  func(pod *corev1.Pod) bool { return c.objects.Watch(c.runCtx, pod) },
+		Watch:  func(pod *corev1.Pod) bool { return c.deliverer.watch(pod) },
 		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: c.sent, Enqueue: c.queue.Add},
 	}
 }
@@ -60,24 +60,4 @@ func (c *Controller) awaitsLedger(uid types.UID, pod *corev1.Pod) bool {
 	}
 	c.queue.backlog.keep(uid)
 	return true
-}
-
-// needsMounts reports whether the pod's allocation can use volumes that the agent mounts.
-func (c *Controller) needsMounts(p *pass.Pass) bool {
-	return len(p.Admitted.Mounts) > 0 && c.claims.Mounts.Wanted(forClaims(p))
-}
-
-// sendMounts sends the pod's reservation and its volumes to the agent, unless it has them.
-func (c *Controller) sendMounts(ctx context.Context, p *pass.Pass, in translate.Inputs) error {
-	if filesTarget(p) != "" {
-		if err := c.claims.Tell(ctx, forClaims(p), p.AgentPod()); err != nil {
-			return err
-		}
-	}
-	if !c.needsMounts(p) {
-		return nil
-	}
-	request := p.Admitted.MountRequest(p.Pod, in)
-	c.objects.AddMountSecrets(c.runCtx, p.Pod, request.Volumes)
-	return c.claims.Mounts.Send(ctx, forClaims(p), p.AgentPod(), request)
 }

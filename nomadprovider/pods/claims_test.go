@@ -62,7 +62,7 @@ func TestClaimIsAwaited(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.waitUntil("claim and volume are read", func() bool {
-		return r.objects.Watch(r.runCtx, pod) && r.objects.Claims(pod)["data"].Volume != nil
+		return r.objects.Watch(r.deliverer.runCtx, pod) && r.objects.Claims(pod)["data"].Volume != nil
 	})
 	step()
 	r.wantEvent("Warning FailedMount no Nomad client of virtual node n has the host volume")

@@ -17,7 +17,6 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
@@ -121,23 +120,17 @@ type Controller struct {
 
 	probes   *probeMetrics
 	policies *policywarn.Controller
-	// encoding limits the bytes of large file lists that exist at the same time.
-	encoding *share.Semaphore
 	// evaluating limits the rate of [Controller.evaluateAgain].
 	evaluating *evaluationLimiter
 	// synced is true after the caches are complete.
 	synced atomic.Bool
-	// runCtx is the context of Run. It is for work that outlasts a reconcile pass: watching a pod's ConfigMaps, Secrets
-	// and claims, and sending the files of a VM.
-	runCtx context.Context
-	// transfers are the running transfers of VM files.
-	transfers sync.WaitGroup
 
 	mu    sync.Mutex
 	guard orphanGuard
 
 	// The steps. Each uses only those above it.
-	observer *observer
+	observer  *observer
+	deliverer *deliverer
 	// end of steps
 }
 
@@ -150,11 +143,11 @@ const cleanUpTimeout = 15 * time.Second
 
 // Run reconciles pods until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
-	c.runCtx = ctx
+	c.deliverer.runCtx = ctx
 	defer c.claims.Mounts.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer c.transfers.Wait()
+	defer c.deliverer.transfers.Wait()
 	defer c.queue.ShutDown()
 	services := c.Caches.Core().V1().Services().Informer()
 	_, _ = services.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped

@@ -17,16 +17,16 @@ import (
 
 // sendDeadline sends the expiry time of the pod's activeDeadlineSeconds to the agent, unless the agent already has it.
 // It returns the retry delay after a failure, or else 0.
-func (c *Controller) sendDeadline(ctx context.Context, p *pass.Pass, s *corev1.PodStatus) (retryAfter time.Duration) {
+func (dv *deliverer) sendDeadline(ctx context.Context, p *pass.Pass, s *corev1.PodStatus) (retryAfter time.Duration) {
 	deadline := pass.DeadlineOf(p.Pod, s).UTC()
-	if deadline.IsZero() || filesTarget(p) == "" || deadline.Equal(c.sentTo(p).Deadline) {
+	if deadline.IsZero() || filesTarget(p) == "" || deadline.Equal(dv.sentTo(p).Deadline) {
 		return 0
 	}
 	d := podtime.Deadline{Stop: deadline, Kill: deadline.Add(podview.GracePeriod(p.Pod))}
-	if err := c.agents.SetDeadline(ctx, p.AgentPod(), d); err != nil {
-		c.Log.Debug("sending pod deadline failed, retrying", "pod", p.Pod.UID, "error", err)
+	if err := dv.agents.SetDeadline(ctx, p.AgentPod(), d); err != nil {
+		dv.log.Debug("sending pod deadline failed, retrying", "pod", p.Pod.UID, "error", err)
 		return filesRetry
 	}
-	c.sent.Update(p.Pod.UID, p.Alloc.ID, func(r *podagents.Record) { r.Deadline = deadline })
+	dv.sent.Update(p.Pod.UID, p.Alloc.ID, func(r *podagents.Record) { r.Deadline = deadline })
 	return 0
 }

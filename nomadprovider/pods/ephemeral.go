@@ -136,7 +136,7 @@ func (c *Controller) startEphemeral(
 			return waitingFor(pass.ReasonCreating, fmt.Sprintf("target container %q is not running", target)), nil
 		}
 	}
-	in, ready, err := c.inputs(p)
+	in, ready, err := c.deliverer.inputs(p)
 	if err != nil || !ready {
 		return state, err
 	}

@@ -153,7 +153,7 @@ func TestEphemeralVariable(t *testing.T) {
 	waitForSecret := func(exists bool) {
 		t.Helper()
 		r.waitUntil("the Secret is read", func() bool {
-			ready := r.objects.Watch(r.runCtx, pod)
+			ready := r.objects.Watch(r.deliverer.runCtx, pod)
 			_, _, secrets := r.objects.Keys(debugUID)
 			return ready && (secrets["s"] != nil) == exists
 		})

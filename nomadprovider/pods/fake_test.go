@@ -421,7 +421,7 @@ func (r *fixture) restart() {
 		Nodes:    []Node{testNode{config.Profile(c.VirtualNodes[0]), r.volumes}},
 		Recorder: r.events, Clock: r.clock, Log: hclog.NewNullLogger(), OrphanGuard: 10 * time.Minute, Workers: cmp.Or(r.workers, 2),
 	})
-	r.runCtx = r.t.Context()
+	r.deliverer.runCtx = r.t.Context()
 	r.Ledger.Load(nil)
 }
 

@@ -77,7 +77,7 @@ func filesTarget(p *pass.Pass) string {
 }
 
 // sendFiles sends changed files of the pod to the agent. It returns the time until the next token refresh or retry.
-func (c *Controller) sendFiles(
+func (dv *deliverer) sendFiles(
 	ctx context.Context, p *pass.Pass, f *translate.Files,
 ) (requeueAfter time.Duration, err error) {
 	target := filesTarget(p)
@@ -92,9 +92,9 @@ func (c *Controller) sendFiles(
 	}
 	offerNewJob(f.VM)
 	podaddress.Describe(f.VM, p.Admitted.Address)
-	f, size, err := c.writer.Fit(ctx, p.Pod, f)
+	f, size, err := dv.writer.Fit(ctx, p.Pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
-		c.once.FailedMount(p.Pod, err.Error())
+		dv.once.FailedMount(p.Pod, err.Error())
 		if f == nil || !p.AnyStarted() { // the first start needs all volumes
 			return 0, nil
 		}
@@ -102,32 +102,32 @@ func (c *Controller) sendFiles(
 		return 0, err
 	}
 	if size > largeList {
-		release, ok := c.encoding.TryAcquire(p.Pod.Namespace, int64(min(size, mostEncoded)))
+		release, ok := dv.encoding.TryAcquire(p.Pod.Namespace, int64(min(size, mostEncoded)))
 		if !ok {
-			c.markDirty(p.Pod.UID)
+			dv.markDirty(p.Pod.UID)
 			return encodingRetry, nil
 		}
 		defer release()
 	}
-	sum, err := c.writer.Sum(ctx, p.Pod, f)
+	sum, err := dv.writer.Sum(ctx, p.Pod, f)
 	if err != nil {
 		return 0, err
 	}
 	var has bool
 	var was files
-	c.sent.Update(p.Pod.UID, target, func(r *podagents.Record) {
-		was = c.files.Update(p.Pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
+	dv.sent.Update(p.Pod.UID, target, func(r *podagents.Record) {
+		was = dv.files.Update(p.Pod.UID, func(f *files) { r.Files = r.Files || f.adopt(p) })
 		has = r.Files
 	})
 	if has && was.stamp.Sum == sum && p.Containers.AliasMissed() <= was.aliasMissed {
 		if was.stamp.Refresh.IsZero() {
 			return 0, nil
 		}
-		if left := was.stamp.Refresh.Sub(c.Clock.Now()); left > 0 {
+		if left := was.stamp.Refresh.Sub(dv.clock.Now()); left > 0 {
 			return left, nil
 		}
 	}
-	list, tokens, refreshAfter, err := c.writer.Files(ctx, p.Pod, f, was.tokens)
+	list, tokens, refreshAfter, err := dv.writer.Files(ctx, p.Pod, f, was.tokens)
 	if err != nil {
 		return 0, err
 	}
@@ -136,71 +136,71 @@ func (c *Controller) sendFiles(
 		return 0, err
 	}
 	send := func(ctx context.Context) time.Duration {
-		write := func() error { return c.agents.WriteVolumes(ctx, p.AgentPod(), list) }
+		write := func() error { return dv.agents.WriteVolumes(ctx, p.AgentPod(), list) }
 		if err := panics.Catch(write); !errors.Is(ctx.Err(), context.Canceled) { // otherwise, the pod is forgotten
-			return c.filesSent(p.Pod, target, now, err)
+			return dv.filesSent(p.Pod, target, now, err)
 		}
 		return 0
 	}
 	if f.VM == nil {
 		return sooner(refreshAfter, send(ctx)), nil
 	}
-	return sooner(refreshAfter, c.sendVMFiles(p.Pod, f.VM.Image != nil || len(f.VM.CDs) > 0, send)), nil
+	return sooner(refreshAfter, dv.sendVMFiles(p.Pod, f.VM.Image != nil || len(f.VM.CDs) > 0, send)), nil
 }
 
 // sendVMFiles starts sending a VM's files in the background, unless a transfer is already running. After a failed
 // transfer, it starts nothing until the retry is due, and returns the remaining time.
-func (c *Controller) sendVMFiles(
+func (dv *deliverer) sendVMFiles(
 	pod *corev1.Pod, hasImage bool, send func(context.Context) time.Duration,
 ) (wait time.Duration) {
 	var ctx context.Context
 	var cancel context.CancelFunc
-	c.markDirty(pod.UID) // keep checking until the agent has these files
-	c.files.Update(pod.UID, func(f *files) {
-		wait = max(0, f.retryAt.Sub(c.Clock.Now()))
+	dv.markDirty(pod.UID) // keep checking until the agent has these files
+	dv.files.Update(pod.UID, func(f *files) {
+		wait = max(0, f.retryAt.Sub(dv.clock.Now()))
 		if wait == 0 && f.cancel == nil {
-			ctx, cancel = context.WithCancel(c.runCtx)
+			ctx, cancel = context.WithCancel(dv.runCtx)
 			f.cancel = cancel
 			if hasImage {
-				c.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = cmp.Or(m.Image, translate.ImageFetching()) })
+				dv.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = cmp.Or(m.Image, translate.ImageFetching()) })
 			}
 		}
 	})
 	if cancel != nil {
 		// This can take long, because the agent answers only after it has downloaded the disk image.
-		c.transfers.Go(func() {
+		dv.transfers.Go(func() {
 			defer cancel()
 			send(ctx)
-			c.queue.Add(pod.UID)
+			dv.queue.Add(pod.UID)
 		})
 	}
 	return wait
 }
 
 // filesSent records the result of sending files. It returns the retry delay after a failure, or else 0.
-func (c *Controller) filesSent(pod *corev1.Pod, alloc string, sent files, err error) (wait time.Duration) {
-	if err == nil && c.observer.driver(pod) == translate.DriverQemu {
-		c.status.Reach(pod.UID, status.PodHasImage)
+func (dv *deliverer) filesSent(pod *corev1.Pod, alloc string, sent files, err error) (wait time.Duration) {
+	if err == nil && dv.observer.driver(pod) == translate.DriverQemu {
+		dv.status.Reach(pod.UID, status.PodHasImage)
 	}
 	if err == nil {
-		c.sent.Update(pod.UID, alloc, func(r *podagents.Record) {
+		dv.sent.Update(pod.UID, alloc, func(r *podagents.Record) {
 			r.Files = true
-			c.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = nil })
-			c.files.Swap(pod.UID, sent)
+			dv.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = nil })
+			dv.files.Swap(pod.UID, sent)
 		})
 		return 0
 	}
-	failures, wait := c.files.Get(pod.UID).failures, filesRetry
+	failures, wait := dv.files.Get(pod.UID).failures, filesRetry
 	if answer, ok := errors.AsType[*agents.Error](err); ok && answer.Status == agentapi.StatusNoImage {
 		failures++
 		waiting := translate.PullFailure(&pod.Spec.Containers[0], answer.Message, uint64(failures))
-		c.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = waiting })
+		dv.marks.Update(pod.UID, func(m *pass.Marks) { m.Image = waiting })
 		wait = podtime.Backoff(failures + 1) // the kubelet's image pull back-off
 	} else {
-		c.once.FailedMount(pod, "write the pod's volumes: "+err.Error())
+		dv.once.FailedMount(pod, "write the pod's volumes: "+err.Error())
 	}
-	c.files.Update(pod.UID, func(f *files) { f.failures, f.cancel, f.retryAt = failures, nil, c.Clock.Now().Add(wait) })
-	c.markDirty(pod.UID)
+	dv.files.Update(pod.UID, func(f *files) { f.failures, f.cancel, f.retryAt = failures, nil, dv.clock.Now().Add(wait) })
+	dv.markDirty(pod.UID)
 	return wait
 }
 

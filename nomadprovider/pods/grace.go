@@ -141,7 +141,7 @@ func (c *Controller) timeForAgent(p *pass.Pass) (left time.Duration, limited boo
 	if pass.DeletedByForce(p.Pod) { // as in [Controller.endForced], although a finalizer keeps the pod
 		return 0, true
 	}
-	if failed := c.sentTo(p).Stop.Failed; !failed.IsZero() {
+	if failed := c.sent.Get(p.Pod.UID, p.Alloc.ID).Stop.Failed; !failed.IsZero() {
 		return agentPatience - c.Clock.Since(failed), true
 	}
 	return 0, false

@@ -59,7 +59,7 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 		if images[ct.Name] == ct.Image {
 			continue
 		}
-		c.markDirty(pod.UID)
+		c.deliverer.markDirty(pod.UID)
 		// With inputs, the image can change until the container starts. Otherwise, until the first one of the pod does.
 		started := slices.ContainsFunc(statuses, func(s corev1.ContainerStatus) bool {
 			return s.ContainerID != "" && (s.Name == ct.Name || entry.Job.Layout < translate.LayoutInputs)
@@ -89,7 +89,7 @@ func (c *Controller) podDeleted(x any) {
 
 // objectsChanged handles a change to a pod's metadata or to an object that the pod refers to.
 func (c *Controller) objectsChanged(uid types.UID) {
-	c.markDirty(uid)
+	c.deliverer.markDirty(uid)
 	c.queue.Add(uid)
 }
 

@@ -161,8 +161,8 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 	out.add(c.evaluateAgain(ctx, p))
 	out.add(c.syncSize(ctx, p))
 	out.add(0, c.routeAddress(ctx, p))
-	out.add(c.syncProjection(ctx, p))
-	out.add(c.reportDone(ctx, p))
+	out.add(c.deliverer.syncProjection(ctx, p))
+	out.add(c.deliverer.reportDone(ctx, p))
 	out.add(c.repeatInit(ctx, p))
 	out.add(c.restartReplaced(ctx, p))
 	out.add(0, c.observer.readOutputs(ctx, p))
@@ -177,7 +177,7 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 		c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Expired = expired })
 	}
 	out.add(left, nil)
-	out.add(c.sendDeadline(ctx, p, &status), nil)
+	out.add(c.deliverer.sendDeadline(ctx, p, &status), nil)
 	if (expired || translate.Finished(p.Pod, &status)) && !p.Entry.Job.Stopped && len(live(p.Entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.

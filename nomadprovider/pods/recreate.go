@@ -64,6 +64,6 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 	if !ended {
 		return 0, nil // the pod is requeued when the allocation ends
 	}
-	c.projections.Forget(p.Pod.UID)
+	c.deliverer.startOver(p.Pod.UID)
 	return 0, c.jobs.Purge(ctx, p.Entry)
 }

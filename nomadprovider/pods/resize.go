@@ -52,7 +52,7 @@ func (c *Controller) syncSize(ctx context.Context, p *pass.Pass) (requeueAfter t
 	}
 	if r.Pending == "" {
 		p.SetSize(allocate(wanted))
-		c.markDirty(p.Pod.UID)
+		c.deliverer.markDirty(p.Pod.UID)
 		if len(p.Profile.Limits) > 0 {
 			c.queue.requeueWaiting()
 		}

@@ -84,6 +84,6 @@ func (c *Controller) withdraw(ctx context.Context, p *pass.Pass, why pass.Cause)
 	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
 		return err // two jobs must never run for one pod
 	}
-	c.projections.Forget(p.Pod.UID)
+	c.deliverer.startOver(p.Pod.UID)
 	return c.jobs.Purge(ctx, p.Entry)
 }

@@ -38,7 +38,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 		return 0, c.status.Fail(ctx, p, pass.Because("OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+
 			name+": lower the requests, or remove spec.nodeName"))
 	}
-	if err := c.objects.Admit(c.runCtx, p.Pod); err != nil {
+	if err := c.deliverer.admitObjects(p.Pod); err != nil {
 		c.once.FailedMount(p.Pod, err.Error())
 		return filesRetry, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, err.Error())
 	}
@@ -89,7 +89,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	switch {
 	case created:
 		c.status.Reach(p.Pod.UID, status.PodRegistered)
-		c.markProjected(p.Pod.UID, result.Items, refreshAfter)
+		c.deliverer.markProjected(p.Pod.UID, result.Items, refreshAfter)
 	case jobs.Rejected(err):
 		return 0, c.rejectJob(ctx, p, err)
 	case connect.Denied(err):
@@ -106,7 +106,7 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 
 // translate converts the pod to a Nomad job. ready is false until the pod's ConfigMaps, Secrets and claims are cached.
 func (c *Controller) translate(ctx context.Context, p *pass.Pass) (result *translate.Result, ready bool, err error) {
-	in, ready, err := c.inputs(p)
+	in, ready, err := c.deliverer.inputs(p)
 	if err != nil || !ready {
 		return nil, ready, err
 	}
@@ -118,31 +118,6 @@ func (c *Controller) translate(ctx context.Context, p *pass.Pass) (result *trans
 		}
 	}
 	return result, true, err
-}
-
-// inputs collects the data that [translate.Job] needs besides the pod. ready is false until the pod's ConfigMaps,
-// Secrets and claims have been read.
-func (c *Controller) inputs(p *pass.Pass) (in translate.Inputs, ready bool, err error) {
-	if !c.objects.Watch(c.runCtx, p.Pod) {
-		return in, false, nil
-	}
-	in = translate.Inputs{Cluster: c.Cluster, Node: p.Profile, Layout: p.Layout(), Allocatable: p.Allocatable()}
-	in.NewImages, in.TrustBundles, in.Size = p.FollowsImages(), c.objects.TrustBundles(p.Pod), p.Resize.Allocated
-	in.ConfigMaps, in.BinaryKeys, in.Secrets = c.objects.Keys(p.Pod.UID)
-	if in.Claims = c.objects.Claims(p.Pod); len(in.Claims) > 0 {
-		c.queue.waitForClients(p.Pod.UID) // call this before HostVolume, so that no client change is missed
-	}
-	for name, claim := range in.Claims {
-		if claim.Volume == nil {
-			continue
-		}
-		if volume, ok := translate.HostVolumeName(claim.Volume); ok {
-			claim.Paths = c.pods.nodes[p.Pod.Spec.NodeName].HostVolume(volume)
-			in.Claims[name] = claim
-		}
-	}
-	in.Services, err = c.visibleServices(p.Pod)
-	return in, true, err
 }
 
 // handleStartError handles an error that prevents the registration of the pod's job. If an object is missing, the pod

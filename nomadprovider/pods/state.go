@@ -8,13 +8,10 @@ import (
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	annotated   perpod.Map[map[string]string] // admitted.go: the annotations that it has seen
 	invalidJobs perpod.Map[bool]              // reject.go
 	avoided     perpod.Map[*[]string]         // room.go: the clients that the job avoids
 	evaluations perpod.Map[evaluation]        // unplaced.go, start.go
 	retries     perpod.Map[map[string]retry]  // recreate.go: by job ID
-	projections perpod.Map[projected]         // projection.go
-	files       perpod.Map[files]             // files.go
 	repeats     perpod.Map[repeatRequest]     // restart.go
 	replaced    perpod.Map[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
 	growths     perpod.Map[growthJob]         // growth.go
@@ -30,20 +27,18 @@ func (c *Controller) forget(uid types.UID) {
 		return
 	}
 	c.status.Forget(uid)
-	if cancel := c.files.Get(uid).cancel; cancel != nil {
-		cancel()
-	}
 	c.claims.Forget(uid)
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
-		&c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.annotated,
-		&c.avoided, &c.retries, &c.projections, &c.files,
+		&c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.deliverer.annotated,
+		&c.avoided, &c.retries, &c.deliverer.projections, &c.deliverer.files,
 		&c.endings, &c.deletions,
 		&c.invalidJobs, &c.lostJobs, &c.silences,
 	} {
 		step.Forget(uid)
 	}
 	c.observer.forget(uid)
+	c.deliverer.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

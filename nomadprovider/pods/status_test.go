@@ -232,7 +232,7 @@ func TestVisibleServices(t *testing.T) {
 		{nil, "ns/a default/kubernetes ns/z"}, {new(true), "ns/a default/kubernetes ns/z"}, {new(bool), "default/kubernetes"},
 	} {
 		pod.Spec.EnableServiceLinks = c.links
-		list, err := r.visibleServices(pod)
+		list, err := r.deliverer.visibleServices(pod)
 		if err != nil {
 			t.Fatal(err)
 		}

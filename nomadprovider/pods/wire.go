@@ -35,7 +35,6 @@ func New(o Options) *Controller {
 		Options: o, marks: &perpod.Map[pass.Marks]{}, agents: podagents.Complete(o.Agents), sent: &podagents.Sent{},
 		once: podevents.New(o.Recorder), services: o.Caches.Core().V1().Services().Lister(),
 		probes:     newProbeMetrics(o.Nodes),
-		encoding:   share.NewSemaphore(mostEncoded*3/2, mostEncoded),
 		evaluating: newEvaluationLimiter(),
 	}
 	addShared(c)
@@ -82,5 +81,11 @@ func addSteps(c *Controller) {
 	c.observer = &observer{
 		fleet: c.Fleet, clock: c.Clock, cluster: c.Cluster, ledger: c.Ledger, jobs: c.jobs, pods: c.pods,
 		marks: c.marks, agents: c.agents,
+	}
+	c.deliverer = &deliverer{
+		clock: c.Clock, log: c.Log, recorder: c.Recorder, cluster: c.Cluster, jobs: c.jobs, status: c.status,
+		pods: c.pods, queue: c.queue, marks: c.marks, observer: c.observer, agents: c.agents, sent: c.sent,
+		claims: c.claims, objects: c.objects, writer: c.writer, once: c.once, services: c.services,
+		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
 	}
 }
