@@ -70,7 +70,7 @@ func (c *Controller) routeAddress(ctx context.Context, p *pass.Pass) error {
 			Client: p.Alloc.NodeID, Allocation: p.Alloc.ID, Created: time.Unix(0, p.Alloc.CreateTime).Unix(),
 		})
 	case !p.AnyStarted():
-		return c.withdraw(ctx, p, pass.Because("AddressChanged", "The VM's root volume has another address now"))
+		return c.placer.withdraw(ctx, p, pass.Because("AddressChanged", "The VM's root volume has another address now"))
 	}
 	return fmt.Errorf("the VM is unreachable, because PersistentVolume %s no longer has its address %s: delete the pod",
 		pv.Name, address)

@@ -120,8 +120,6 @@ type Controller struct {
 
 	probes   *probeMetrics
 	policies *policywarn.Controller
-	// evaluating limits the rate of [Controller.evaluateAgain].
-	evaluating *evaluationLimiter
 	// synced is true after the caches are complete.
 	synced atomic.Bool
 
@@ -131,6 +129,7 @@ type Controller struct {
 	// The steps. Each uses only those above it.
 	observer  *observer
 	deliverer *deliverer
+	placer    *placer
 	// end of steps
 }
 
@@ -168,7 +167,7 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 	uids := c.jobs.UIDs()
 	c.queue.backlog.fill(uids)
-	c.countSeats(uids)
+	c.placer.countSeats(uids)
 	c.synced.Store(true)
 	c.Log.Info("caches synced", "pods", c.pods.count(), "jobs", len(uids))
 	var watched sync.Map // the IDs of the clients whose disk is watched
@@ -185,7 +184,7 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 	wg.Go(func() { c.Fleet.CountRecoveries(ctx, c.RequeueWaiting) })
 	if c.Room != nil {
-		wg.Go(func() { c.Room.Run(ctx, sharing{c}) })
+		wg.Go(func() { c.Room.Run(ctx, c.placer) })
 	}
 	wg.Go(func() { c.loadLedger(ctx) })
 	wg.Go(func() { c.watchLeftovers(ctx) })

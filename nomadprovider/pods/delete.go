@@ -115,7 +115,7 @@ func (c *Controller) cleanUp(
 			return wait, err
 		}
 	}
-	if (sharing{c}).keepsRoom(s.pod, entry, true) {
+	if c.placer.keepsRoom(s.pod, entry, true) {
 		return holdPoll, nil
 	}
 	var forAgent time.Duration

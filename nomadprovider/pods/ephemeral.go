@@ -156,7 +156,7 @@ func (c *Controller) startEphemeral(
 		return state, nil
 	}
 	id := *result.Job.ID
-	c.noteEvaluation(p.Pod.UID)
+	c.placer.noteEvaluation(p.Pod.UID)
 	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	switch {
 	case created:

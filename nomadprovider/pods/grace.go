@@ -97,7 +97,7 @@ func (c *Controller) agentMayReturn(id string, err error) bool {
 func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time.Duration) (time.Duration, error) {
 	uid, outdated := p.Pod.UID, p.ReportsOutdated()
 	stops := p.VMWaits() && !outdated
-	if (sharing{c}).keepsRoom(p.Pod, p.Entry, stops) {
+	if c.placer.keepsRoom(p.Pod, p.Entry, stops) {
 		return holdPoll, nil
 	}
 	if stops {
@@ -124,7 +124,7 @@ func (c *Controller) endContainers(ctx context.Context, p *pass.Pass, grace time
 			return left, nil
 		}
 	}
-	if (sharing{c}).keepsRoom(p.Pod, p.Entry, true) {
+	if c.placer.keepsRoom(p.Pod, p.Entry, true) {
 		return holdPoll, nil
 	}
 	if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {

@@ -52,7 +52,7 @@ func TestPlacedDespiteDiskPressure(t *testing.T) {
 		p := r.newPass(r.pod(c.change), entry(api.AllocClientStatusPending, nil), true)
 		p.Marks.Registered = epoch
 		r.fullDisk()
-		r.updateSeat(p)
+		r.placer.updateSeat(p)
 		if got := p.Disruption(); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}

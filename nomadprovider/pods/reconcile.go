@@ -44,7 +44,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	c.breakSilence(ctx, uid, pod, entry)
 	entry = c.observer.withConfirmedEnds(entry)
 	if pod == nil {
-		c.releaseSeat(uid)
+		c.placer.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)
 	}
 	if registered {
@@ -67,7 +67,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		}
 		out.add(0, failed)
 	}
-	c.updateSeat(p)
+	c.placer.updateSeat(p)
 	v := pass.Decide(p)
 	if v.Step != pass.AwaitNode && v.Step != pass.EndLost {
 		if p.Alloc != nil {
@@ -99,7 +99,7 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 	case pass.Start:
 		return c.start(ctx, p)
 	case pass.Withdraw:
-		return 0, c.withdraw(ctx, p, v.Why)
+		return 0, c.placer.withdraw(ctx, p, v.Why)
 	case pass.Fail:
 		return 0, c.status.Fail(ctx, p, v.Why)
 	}
@@ -134,7 +134,7 @@ func (c *Controller) awaitClaims(
 	case podclaims.Proceed:
 		return false, 0, nil
 	case podclaims.Withdraw:
-		err = c.withdraw(ctx, p, pass.Because("ClaimsChanged", "Other pods have taken or released the pod's claims"))
+		err = c.placer.withdraw(ctx, p, pass.Because("ClaimsChanged", "Other pods have taken or released the pod's claims"))
 	case podclaims.Later:
 		retryAfter = filesRetry
 	}
@@ -150,7 +150,7 @@ func (c *Controller) run(ctx context.Context, p *pass.Pass) (time.Duration, erro
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
 	requeueAfter, err := c.sync(ctx, p)
-	return sooner(requeueAfter, retryDrain), errors.Join(err, c.withdrawIfRoom(ctx, p))
+	return sooner(requeueAfter, retryDrain), errors.Join(err, c.placer.withdrawIfRoom(ctx, p))
 }
 
 // sync brings a pod up to date. It runs all steps even if one fails, and writes the status last, so that no error can
@@ -158,7 +158,7 @@ func (c *Controller) run(ctx context.Context, p *pass.Pass) (time.Duration, erro
 func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	c.status.RecordPlacement(p)
 	var out outcome
-	out.add(c.evaluateAgain(ctx, p))
+	out.add(c.placer.evaluateAgain(ctx, p))
 	out.add(c.syncSize(ctx, p))
 	out.add(0, c.routeAddress(ctx, p))
 	out.add(c.deliverer.syncProjection(ctx, p))

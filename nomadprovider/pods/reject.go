@@ -59,7 +59,7 @@ func (c *Controller) rejectJob(ctx context.Context, p *pass.Pass, cause error) e
 		return err
 	}
 	c.invalidJobs.Swap(p.Pod.UID, true)
-	c.releaseSeat(p.Pod.UID)
+	c.placer.releaseSeat(p.Pod.UID)
 	c.Ledger.Cancel(p.Pod.UID)
 	return nil
 }

@@ -8,9 +8,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
@@ -25,47 +24,31 @@ import (
 const holdPoll = 100 * time.Millisecond
 
 // awaitRoom reports that a pod waits for room on a client.
-func (c *Controller) awaitRoom(ctx context.Context, p *pass.Pass, why string) (time.Duration, error) {
-	c.queue.waitForClients(p.Pod.UID)
-	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonUnplaced,
+func (pl *placer) awaitRoom(ctx context.Context, p *pass.Pass, why string) (time.Duration, error) {
+	pl.queue.waitForClients(p.Pod.UID)
+	pl.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonUnplaced,
 		"No Nomad client can run the pod: "+why)
 	facts := p.Facts()
 	facts.Unplaced = why // starts the placementTimeout of a burst pod
 	facts.Waiting = &corev1.ContainerStateWaiting{Reason: pass.ReasonCreating, Message: why}
 	// Try again later, too, because a pod may have left since the pods were counted.
-	return time.Minute, c.status.Patch(ctx, p, translate.Status(p.Pod, nil, facts))
+	return time.Minute, pl.status.Patch(ctx, p, translate.Status(p.Pod, nil, facts))
 }
 
-// beyondCapacity names a resource of which a pod requests more than the client of its Node has. kube-scheduler has not
-// sent such a pod, and would send no other while it waits. So it fails as on a kubelet, unless it would be replaced.
-func (c *Controller) beyondCapacity(p *pass.Pass) corev1.ResourceName {
-	client, _ := c.Fleet.Client(p.Profile.Client)
-	if client.ID == "" || metav1.GetControllerOfNoCopy(p.Pod) != nil {
-		return ""
-	}
-	switch all, requests := fleet.Allocatable(client, &p.Profile), fleet.RequestsOf(p.Pod); {
-	case requests.MilliCPU > all.Cpu().MilliValue():
-		return corev1.ResourceCPU
-	case requests.Memory > all.Memory().Value():
-		return corev1.ResourceMemory
-	}
-	return ""
-}
+// Pods and the next four methods implement [room.Pods].
+func (pl *placer) Pods(node string) []*corev1.Pod { return pl.pods.on(node) }
 
-// sharing connects the controller with package room. It implements [room.Pods].
-type sharing struct{ *Controller }
-
-func (s sharing) Profiles() (list []translate.NodeProfile) {
-	for _, n := range s.pods.inOrder {
+func (pl *placer) Profiles() (list []translate.NodeProfile) {
+	for _, n := range pl.pods.inOrder {
 		list = append(list, n.Profile())
 	}
 	return list
 }
 
-func (s sharing) Refuse(node string) { s.Refused(node) }
+func (pl *placer) Refuse(node string) { pl.refused(node) }
 
-func (s sharing) LocalClaims(pod *corev1.Pod) (names []string) {
-	claims := s.objects.Claims(pod)
+func (pl *placer) LocalClaims(pod *corev1.Pod) (names []string) {
+	claims := pl.objects.Claims(pod)
 	for _, v := range pod.Spec.Volumes {
 		if v.PersistentVolumeClaim == nil {
 			continue
@@ -77,16 +60,16 @@ func (s sharing) LocalClaims(pod *corev1.Pod) (names []string) {
 	return names
 }
 
-func (s sharing) Resubmit(client string) (rivals bool) {
-	for _, uid := range s.jobs.UIDs() {
-		entry, registered := s.jobs.Get(uid)
+func (pl *placer) Resubmit(client string) (rivals bool) {
+	for _, uid := range pl.jobs.UIDs() {
+		entry, registered := pl.jobs.Get(uid)
 		if !registered || len(entry.Allocs) > 0 || entry.Job.Stopped {
 			continue
 		}
-		if pod := s.pods.get(uid); pod != nil {
-			if missing, outdated := s.compare(pod, entry); outdated {
+		if pod := pl.pods.get(uid); pod != nil {
+			if missing, outdated := pl.compare(pod, entry); outdated {
 				rivals = rivals || slices.Contains(missing, client)
-				s.queue.Add(uid)
+				pl.queue.Add(uid)
 			}
 		}
 	}
@@ -94,24 +77,27 @@ func (s sharing) Resubmit(client string) (rivals bool) {
 }
 
 // avoid keeps a new job off the clients whose room is promised to other pods.
-func (s sharing) avoid(p *pass.Pass, job *api.Job) {
-	if s.Room == nil {
+func (pl *placer) avoid(p *pass.Pass, job *api.Job) {
+	if pl.room == nil {
 		return
 	}
-	clients := s.Room.Handovers.Avoid(p.Pod, &p.Profile)
-	s.avoided.Swap(p.Pod.UID, &clients)
+	clients := pl.room.Handovers.Avoid(p.Pod, &p.Profile)
+	pl.avoided.Swap(p.Pod.UID, &clients)
 	for _, id := range clients {
 		job.Constrain(room.Avoiding(id))
 	}
 }
 
+// forgetAvoided says that it is unknown which clients the pod's job avoids.
+func (pl *placer) forgetAvoided(uid types.UID) { pl.avoided.Forget(uid) }
+
 // compare reports whether an unplaced job avoids other clients than it should, and which ones it fails to avoid.
-func (s sharing) compare(pod *corev1.Pod, entry allocs.Entry) (missing []string, outdated bool) {
-	if s.Room == nil {
+func (pl *placer) compare(pod *corev1.Pod, entry allocs.Entry) (missing []string, outdated bool) {
+	if pl.room == nil {
 		return nil, false
 	}
-	profile, avoided := s.pods.profile(pod), s.avoided.Get(pod.UID)
-	if missing = s.Room.Handovers.Avoid(pod, &profile); avoided == nil { // the job of an earlier leader or try
+	profile, avoided := pl.pods.profile(pod), pl.avoided.Get(pod.UID)
+	if missing = pl.room.Handovers.Avoid(pod, &profile); avoided == nil { // the job of an earlier leader or try
 		outdated = avoidsClient(entry)
 	} else {
 		outdated = slices.ContainsFunc(*avoided, func(id string) bool { return !slices.Contains(missing, id) })
@@ -123,7 +109,7 @@ func (s sharing) compare(pod *corev1.Pod, entry allocs.Entry) (missing []string,
 	return missing, outdated || len(missing) > 0
 }
 
-// avoidsClient reports whether Nomad has excluded a client because of [sharing.avoid].
+// avoidsClient reports whether Nomad has excluded a client because of [placer.avoid].
 func avoidsClient(entry allocs.Entry) bool {
 	if k := room.Avoiding(""); entry.Failure != nil {
 		for text := range entry.Failure.ConstraintFiltered {
@@ -136,9 +122,9 @@ func avoidsClient(entry allocs.Entry) bool {
 }
 
 // keepsRoom reports whether a deleted pod must keep its room a little longer. See [room.Leaver] for last.
-func (s sharing) keepsRoom(pod *corev1.Pod, entry allocs.Entry, last bool) bool {
-	if s.Room == nil || pod == nil || pod.DeletionTimestamp == nil || entry.Job.Stopped || len(live(entry)) == 0 {
+func (pl *placer) keepsRoom(pod *corev1.Pod, entry allocs.Entry, last bool) bool {
+	if pl.room == nil || pod == nil || pod.DeletionTimestamp == nil || entry.Job.Stopped || len(live(entry)) == 0 {
 		return false
 	}
-	return s.Room.Handovers.Waits(room.Leaver{Pod: pod, Node: s.pods.profile(pod), Client: live(entry)[0].NodeID, Last: last}, s)
+	return pl.room.Handovers.Waits(room.Leaver{Pod: pod, Node: pl.pods.profile(pod), Client: live(entry)[0].NodeID, Last: last}, pl)
 }

@@ -13,8 +13,8 @@ import (
 // Nomad can commit a registration that has failed. The next try, after the hold, then finds that job.
 func TestJobOfEarlierTryStopsAvoiding(t *testing.T) {
 	r := newFixture(t)
-	r.Room = room.New(room.Options{})
-	pod, s := r.pod(nil), sharing{r.Controller}
+	r.placer.room = room.New(room.Options{})
+	pod, s := r.pod(nil), r.placer
 	r.nomad.answer("PUT jobs", http.StatusInternalServerError, api.RegisterEnforceIndexErrPrefix)
 	r.must(r.start(ctx, r.unregistered(pod)))
 	failure := &api.AllocationMetric{ConstraintFiltered: map[string]int{"${node.unique.id} not client": 1}}

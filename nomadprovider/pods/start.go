@@ -7,6 +7,9 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
@@ -62,12 +65,12 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 	}
 	clientmeta.RequireNamespace(result.Job, c.Cluster, namespace)
 	if msg := c.Fleet.Admit(p.Pod, &p.Profile); msg != "" {
-		return c.awaitRoom(ctx, p, msg)
+		return c.placer.awaitRoom(ctx, p, msg)
 	}
 	if msg := c.Fleet.Steer(p.Pod, result.Job, &p.Profile); msg != "" {
-		return c.awaitRoom(ctx, p, msg)
+		return c.placer.awaitRoom(ctx, p, msg)
 	}
-	sharing{c}.avoid(p, result.Job)
+	c.placer.avoid(p, result.Job)
 	c.status.Reach(p.Pod.UID, status.PodTranslated)
 	id := *result.Job.ID
 	refreshAfter, err := c.jobs.WriteVariable(ctx, c.writer, namespace, id, p.Pod, result.Items, projection.Fresh)
@@ -75,16 +78,16 @@ func (c *Controller) start(ctx context.Context, p *pass.Pass) (time.Duration, er
 		return 0, c.handleStartError(ctx, p, err)
 	}
 	if reserved = c.claims.Reserve(holder); !reserved {
-		c.releaseSeat(p.Pod.UID)
+		c.placer.releaseSeat(p.Pod.UID)
 		c.queue.Add(p.Pod.UID)
 		return 0, nil
 	}
 	c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Registered = c.Clock.Now() })
 	c.status.DelayFirst(p.Pod.UID)
-	c.noteEvaluation(p.Pod.UID)
+	c.placer.noteEvaluation(p.Pod.UID)
 	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	if !created {
-		c.avoided.Forget(p.Pod.UID) // Nomad may have the job of another try
+		c.placer.forgetAvoided(p.Pod.UID) // Nomad may have the job of another try
 	}
 	switch {
 	case created:
@@ -146,4 +149,20 @@ func (c *Controller) handleStartError(ctx context.Context, p *pass.Pass, err err
 		return c.status.ReportWaiting(ctx, p, reason, missing.Error())
 	}
 	return err
+}
+
+// beyondCapacity names a resource of which a pod requests more than the client of its Node has. kube-scheduler has not
+// sent such a pod, and would send no other while it waits. So it fails as on a kubelet, unless it would be replaced.
+func (c *Controller) beyondCapacity(p *pass.Pass) corev1.ResourceName {
+	client, _ := c.Fleet.Client(p.Profile.Client)
+	if client.ID == "" || metav1.GetControllerOfNoCopy(p.Pod) != nil {
+		return ""
+	}
+	switch all, requests := fleet.Allocatable(client, &p.Profile), fleet.RequestsOf(p.Pod); {
+	case requests.MilliCPU > all.Cpu().MilliValue():
+		return corev1.ResourceCPU
+	case requests.Memory > all.Memory().Value():
+		return corev1.ResourceMemory
+	}
+	return ""
 }

@@ -9,8 +9,6 @@ import (
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
 	invalidJobs perpod.Map[bool]              // reject.go
-	avoided     perpod.Map[*[]string]         // room.go: the clients that the job avoids
-	evaluations perpod.Map[evaluation]        // unplaced.go, start.go
 	retries     perpod.Map[map[string]retry]  // recreate.go: by job ID
 	repeats     perpod.Map[repeatRequest]     // restart.go
 	replaced    perpod.Map[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
@@ -30,8 +28,8 @@ func (c *Controller) forget(uid types.UID) {
 	c.claims.Forget(uid)
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
-		&c.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.deliverer.annotated,
-		&c.avoided, &c.retries, &c.deliverer.projections, &c.deliverer.files,
+		&c.placer.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.deliverer.annotated,
+		&c.placer.avoided, &c.retries, &c.deliverer.projections, &c.deliverer.files,
 		&c.endings, &c.deletions,
 		&c.invalidJobs, &c.lostJobs, &c.silences,
 	} {
@@ -39,6 +37,7 @@ func (c *Controller) forget(uid types.UID) {
 	}
 	c.observer.forget(uid)
 	c.deliverer.forget(uid)
+	c.placer.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

@@ -15,7 +15,7 @@ import (
 )
 
 // Nomad does not try an unplaced job again when a driver recovers, or when a CSI volume becomes free. And if it does try
-// again and fails, it keeps the first reason, on which [Controller.withdrawIfRoom] depends. So the controller asks for
+// again and fails, it keeps the first reason, on which [placer.withdrawIfRoom] depends. So the controller asks for
 // new evaluations.
 
 const (
@@ -57,31 +57,31 @@ type evaluation struct {
 	recoveries uint64 // of the fleet at that time
 }
 
-func (c *Controller) newEvaluation() evaluation {
-	return evaluation{c.Clock.Now(), c.Fleet.Recoveries()}
+func (pl *placer) newEvaluation() evaluation {
+	return evaluation{pl.clock.Now(), pl.fleet.Recoveries()}
 }
 
 // noteEvaluation records that a registration asks Nomad to place a job.
-func (c *Controller) noteEvaluation(uid types.UID) { c.evaluations.Swap(uid, c.newEvaluation()) }
+func (pl *placer) noteEvaluation(uid types.UID) { pl.evaluations.Swap(uid, pl.newEvaluation()) }
 
 // evaluateAgain asks Nomad to place the pod's waiting jobs if a client has recovered, or after a long time. A new
 // leader counts its first sight of the clients as a recovery.
-func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+func (pl *placer) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
 	waiting, uid := unplacedJobs(p.Entry), p.Pod.UID
-	unanswered := c.lacksVerdict(p)
+	unanswered := pl.lacksVerdict(p)
 	if unanswered {
 		waiting = append(waiting, p.Entry.Job)
 	}
 	if len(waiting) == 0 {
 		return 0, nil
 	}
-	c.queue.waitForClients(uid)
+	pl.queue.waitForClients(uid)
 	interval := evaluationInterval
 	if assume.CSIClaimed.In(p.Entry.Unplaced) {
 		interval = claimedInterval
 	}
-	now, pause := c.newEvaluation(), interval
-	last := c.evaluations.Update(uid, func(e *evaluation) {
+	now, pause := pl.newEvaluation(), interval
+	last := pl.evaluations.Update(uid, func(e *evaluation) {
 		if e.at.IsZero() {
 			e.at = now.at
 		}
@@ -92,25 +92,25 @@ func (c *Controller) evaluateAgain(ctx context.Context, p *pass.Pass) (requeueAf
 	if left := last.at.Add(pause).Sub(now.at); left > 0 {
 		return left, nil
 	}
-	if !c.evaluating.allow(p.Pod.Namespace, now.at) {
+	if !pl.evaluating.allow(p.Pod.Namespace, now.at) {
 		return evaluationPause, nil
 	}
 	for _, job := range waiting {
-		if err := c.jobs.Evaluate(ctx, job); err != nil {
+		if err := pl.jobs.Evaluate(ctx, job); err != nil {
 			return 0, err
 		}
 	}
-	c.evaluations.Swap(uid, now)
+	pl.evaluations.Swap(uid, now)
 	return interval, nil
 }
 
 // lacksVerdict reports whether a job has neither an allocation nor a reason, and may never get one. That happens to a
 // job that follows a purged one at once. Without a reason, a job is not withdrawn for a handover.
-func (c *Controller) lacksVerdict(p *pass.Pass) bool {
+func (pl *placer) lacksVerdict(p *pass.Pass) bool {
 	if len(p.Entry.Allocs) > 0 || p.Entry.Unplaced != "" || p.Entry.Job.Stopped {
 		return false
 	}
-	_, outdated := sharing{c}.compare(p.Pod, p.Entry)
+	_, outdated := pl.compare(p.Pod, p.Entry)
 	return outdated || p.Marks.Withdrawn != 0
 }
 

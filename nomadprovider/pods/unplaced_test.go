@@ -14,7 +14,7 @@ func TestUnplacedJobIsEvaluatedOnATimer(t *testing.T) {
 	r := newFixture(t)
 	r.nomad.answer(evaluate, http.StatusOK, "{}")
 	pod, unplaced := r.pod(nil), allocs.Entry{Job: podJob(), Unplaced: "missing drivers"}
-	step := func(e allocs.Entry) { r.clock.Step(r.must(r.evaluateAgain(ctx, r.newPass(pod, e, true)))) }
+	step := func(e allocs.Entry) { r.clock.Step(r.must(r.placer.evaluateAgain(ctx, r.newPass(pod, e, true)))) }
 	step(unplaced)
 	r.wantRequests()
 	step(unplaced)
@@ -40,7 +40,7 @@ func TestJobWithClaimedVolumeIsEvaluatedSoon(t *testing.T) {
 		Job: podJob(), Unplaced: `1 clients filtered by constraint "CSI volume a has exhausted its available writer claims"`,
 	}
 	for range 2 {
-		r.clock.Step(r.must(r.evaluateAgain(ctx, r.newPass(pod, unplaced, true))))
+		r.clock.Step(r.must(r.placer.evaluateAgain(ctx, r.newPass(pod, unplaced, true))))
 	}
 	r.wantRequests(evaluate)
 	if got := r.clock.Since(epoch); got > time.Minute {
@@ -55,7 +55,7 @@ func TestSecondJobWithoutVerdictIsEvaluatedSoon(t *testing.T) {
 	pod := r.pod(nil)
 	r.marks.Update(pod.UID, func(m *pass.Marks) { m.Withdrawn = 1 })
 	for range 2 {
-		r.must(r.evaluateAgain(ctx, r.newPass(pod, allocs.Entry{Job: podJob()}, true)))
+		r.must(r.placer.evaluateAgain(ctx, r.newPass(pod, allocs.Entry{Job: podJob()}, true)))
 		r.clock.Step(evaluationPause)
 	}
 	r.wantRequests(evaluate)

@@ -34,8 +34,7 @@ func New(o Options) *Controller {
 	c := &Controller{
 		Options: o, marks: &perpod.Map[pass.Marks]{}, agents: podagents.Complete(o.Agents), sent: &podagents.Sent{},
 		once: podevents.New(o.Recorder), services: o.Caches.Core().V1().Services().Lister(),
-		probes:     newProbeMetrics(o.Nodes),
-		evaluating: newEvaluationLimiter(),
+		probes: newProbeMetrics(o.Nodes),
 	}
 	addShared(c)
 	addSteps(c)
@@ -87,5 +86,10 @@ func addSteps(c *Controller) {
 		pods: c.pods, queue: c.queue, marks: c.marks, observer: c.observer, agents: c.agents, sent: c.sent,
 		claims: c.claims, objects: c.objects, writer: c.writer, once: c.once, services: c.services,
 		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
+	}
+	c.placer = &placer{
+		fleet: c.Fleet, clock: c.Clock, recorder: c.Recorder, room: c.Room, refused: c.Refused, jobs: c.jobs,
+		status: c.status, pods: c.pods, queue: c.queue, marks: c.marks, observer: c.observer, objects: c.objects,
+		once: c.once, deliverer: c.deliverer, evaluating: newEvaluationLimiter(),
 	}
 }

@@ -87,7 +87,7 @@ func TestWithdrawalIsForOneJob(t *testing.T) {
 	for name, stopped := range map[string]bool{"the next job waits": false, "somebody stops it": true} {
 		r := newFixture(t)
 		pod, e := r.pod(nil), allocs.Entry{Job: podJob(), Unplaced: "no room"}
-		r.must(0, r.withdraw(ctx, r.newPass(pod, e, true), pass.Because("RoomChanged", "why")))
+		r.must(0, r.placer.withdraw(ctx, r.newPass(pod, e, true), pass.Because("RoomChanged", "why")))
 		if !hasWithdrawal(r.read(pod)) {
 			t.Fatalf("%s: the status lacks the withdrawal", name)
 		}

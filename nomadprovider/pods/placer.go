@@ -1,0 +1,124 @@
+package pods
+
+import (
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/utils/clock"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
+
+// placer keeps track of the client that each pod uses, and helps the pods that wait for one.
+type placer struct {
+	fleet     *fleet.Fleet
+	clock     clock.WithTicker
+	recorder  record.EventRecorder
+	room      *room.Room
+	refused   func(node string)
+	jobs      *jobs.Jobs
+	status    *status.Writer
+	pods      *podCache
+	queue     *queue
+	marks     *perpod.Map[pass.Marks]
+	observer  *observer
+	objects   *projection.Objects
+	once      *podevents.Recorder
+	deliverer *deliverer
+
+	avoided     perpod.Map[*[]string] // the clients that the job avoids
+	evaluations perpod.Map[evaluation]
+	evaluating  *evaluationLimiter
+}
+
+func (pl *placer) forget(uid types.UID) {
+	pl.avoided.Forget(uid)
+	pl.evaluations.Forget(uid)
+}
+
+// updateSeat tells the Fleet which client the pod uses. It sets p.Surplus and p.Pressured, and adds to Nomad's reason
+// for an unplaced job what only we know.
+func (pl *placer) updateSeat(p *pass.Pass) {
+	if p.Entry.Unplaced != "" {
+		p.Entry.Unplaced += pl.fleet.Explain(p.Current, p.Entry.Failure, &p.Profile)
+	}
+	if avoidsClient(p.Entry) {
+		p.Entry.Unplaced += "; a client keeps its room for another pod for some seconds"
+	}
+	switch {
+	case p.Alloc == nil && pass.LostAllocation(p.Pod, p.Entry): // its containers may still run
+	case finished(p.Pod), p.Alloc != nil && p.Alloc.ClientTerminalStatus(), p.Alloc == nil && p.Entry.Unplaced != "":
+		pl.releaseSeat(p.Pod.UID)
+	case p.Alloc != nil:
+		// Reject only a new pod. A client can have more pods from before the limit was lowered.
+		isNew := translate.AllocID(&p.Pod.Status) == "" && !p.Marks.Registered.IsZero()
+		p.Surplus = !pl.fleet.Placed(p.Resize.Allocated.Pod(p.Pod), p.Alloc.NodeID, &p.Profile) && isNew
+		p.Pressured = isNew && pl.fleet.HasDiskPressure(p.Alloc.NodeID) && !fleet.Critical(p.Pod)
+	}
+}
+
+func (pl *placer) releaseSeat(uid types.UID) {
+	if pl.fleet.Release(uid) {
+		pl.queue.requeueWaiting()
+	}
+}
+
+// countSeats tells the Fleet about the existing pods, before the first new one is placed.
+func (pl *placer) countSeats(uids []types.UID) {
+	for _, uid := range uids {
+		if pod := pl.pods.get(uid); pod != nil {
+			entry, registered := pl.jobs.Get(uid)
+			// The pod's first pass has the same panic, and reports it.
+			_ = panics.Catch(func() error { pl.updateSeat(pl.observer.observe(pod, entry, registered)); return nil })
+		}
+	}
+}
+
+// withdrawIfRoom purges an unplaced job that avoids the wrong clients, or whose pod was resized. A job never
+// changes, so the pod needs a new one. Nomad's event for the purge requeues the pod.
+func (pl *placer) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
+	if p.Alloc != nil || p.Entry.Unplaced == "" {
+		return nil
+	}
+	pl.queue.waitForClients(p.Pod.UID)
+	_, outdated := pl.compare(p.Pod, p.Entry)
+	switch {
+	case outdated || pl.fleet.RoomAgain(p.Pod, p.Entry.Failure, &p.Profile):
+		return pl.withdraw(ctx, p, pass.Because("RoomChanged", "Other clients have room for the pod now"))
+	case p.ResizedUnplaced():
+		return pl.withdraw(ctx, p, pass.Because("Resized", "The pod has another size now"))
+	}
+	return nil
+}
+
+// withdraw takes the next step to remove a job in which nothing has started. Nomad's events requeue the pod.
+func (pl *placer) withdraw(ctx context.Context, p *pass.Pass, why pass.Cause) error {
+	job := p.Entry.Job
+	if m, _ := p.LacksMachineType(); m != p.Marks.MachineType {
+		pl.marks.Update(p.Pod.UID, func(marks *pass.Marks) { marks.MachineType = m })
+		pl.recorder.Event(p.Pod, corev1.EventTypeNormal, why.Reason, why.Message)
+	}
+	if !p.WithdrawalRecorded() { // a new leader would take the stop for somebody else's, and fail the pod
+		if err := pl.status.Patch(ctx, p, p.WithdrawnStatus(why)); err != nil {
+			return err
+		}
+	}
+	pl.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
+	placed, err := pl.jobs.StopUnplaced(ctx, job)
+	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
+		return err // two jobs must never run for one pod
+	}
+	pl.deliverer.startOver(p.Pod.UID)
+	return pl.jobs.Purge(ctx, p.Entry)
+}
