@@ -130,6 +130,7 @@ type Controller struct {
 	observer  *observer
 	deliverer *deliverer
 	placer    *placer
+	stopper   *stopper
 	// end of steps
 }
 

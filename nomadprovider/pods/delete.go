@@ -26,11 +26,11 @@ func (c *Controller) terminate(ctx context.Context, p *pass.Pass) (time.Duration
 		}
 		return c.terminateUnplaced(ctx, p)
 	}
-	requeueAfter, err := c.endContainers(ctx, p, podview.GracePeriod(p.Pod))
+	requeueAfter, err := c.stopper.endContainers(ctx, p, podview.GracePeriod(p.Pod))
 	_ = c.observer.readOutputs(ctx, p) // a missing message must not delay the deletion
 	facts := p.Facts()
 	status := translate.Status(p.Pod, p.Alloc, facts)
-	if err == nil && len(liveAll(p.Entry)) == 0 || c.endOverdue(ctx, p) {
+	if err == nil && len(liveAll(p.Entry)) == 0 || c.stopper.endOverdue(ctx, p) {
 		return 0, c.removePod(ctx, p, translate.FinalStatus(p.Pod, status, facts))
 	}
 	if _, delay, _ := p.StatusView(); delay > 0 {
@@ -120,7 +120,7 @@ func (c *Controller) cleanUp(
 	}
 	var forAgent time.Duration
 	if s.forced {
-		forAgent = c.endForced(ctx, uid, entry)
+		forAgent = c.stopper.endForced(ctx, uid, entry)
 	}
 	if registered && forAgent <= 0 {
 		if err := c.jobs.Stop(ctx, entry.Job); err != nil {
@@ -132,7 +132,7 @@ func (c *Controller) cleanUp(
 	}
 	if left := liveAll(entry); len(left) > 0 {
 		if s.forced {
-			return c.killForced(ctx, uid, s.driver, left), nil
+			return c.stopper.killForced(ctx, uid, s.driver, left), nil
 		}
 		return 0, nil // the pod is requeued when the allocations end
 	}

@@ -47,7 +47,7 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 	switch {
 	case d.Deletes() && p.Pod.DeletionTimestamp == nil:
 		return 0, c.status.DeletePod(ctx, p.Pod, nil)
-	case len(liveAll(p.Entry)) == 0 || c.endOverdue(ctx, p):
+	case len(liveAll(p.Entry)) == 0 || c.stopper.endOverdue(ctx, p):
 		marked := *p.Pod
 		marked.Status = status
 		last := translate.FailedStatus(&marked, p.Alloc, d.Reason, d.Message, p.Facts())
@@ -67,9 +67,9 @@ func (c *Controller) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (t
 		c.sent.Update(p.Pod.UID, p.Alloc.ID, forgetStop)
 		return c.evictWhenDue(ctx, p)
 	case orderly:
-		return c.endContainers(ctx, p, podview.GracePeriod(p.Pod))
+		return c.stopper.endContainers(ctx, p, podview.GracePeriod(p.Pod))
 	case urgent:
-		return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(p.Pod.UID, evictionGrace).at)
+		return c.stopper.killAt(ctx, p.Driver, p.Alloc, c.stopper.endBy(p.Pod.UID, evictionGrace).at)
 	}
-	return c.killAt(ctx, p.Driver, p.Alloc, c.endBy(p.Pod.UID, podview.GracePeriod(p.Pod)).killAt())
+	return c.stopper.killAt(ctx, p.Driver, p.Alloc, c.stopper.endBy(p.Pod.UID, podview.GracePeriod(p.Pod)).killAt())
 }

@@ -94,11 +94,11 @@ func (c *Controller) endEphemeral(ctx context.Context, p *pass.Pass, job allocs.
 		return 0, err
 	}
 	if left := live(job); len(left) > 0 && p.Pod.Status.Reason == pass.ReasonEvicted {
-		return c.killAt(ctx, p.Driver, left[0], c.endBy(p.Pod.UID, evictionGrace).at)
+		return c.stopper.killAt(ctx, p.Driver, left[0], c.stopper.endBy(p.Pod.UID, evictionGrace).at)
 	}
-	end := c.endings.Get(p.Pod.UID).at // if the period begins later in this pass, the pod is requeued at its end
+	end := c.stopper.graceEnd(p.Pod.UID) // if the period begins later in this pass, the pod is requeued at its end
 	if left := live(job); len(left) > 0 && p.Pod.DeletionTimestamp != nil && !end.IsZero() {
-		return c.killAt(ctx, p.Driver, left[0], end)
+		return c.stopper.killAt(ctx, p.Driver, left[0], end)
 	}
 	return 0, nil
 }

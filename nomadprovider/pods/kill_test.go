@@ -102,7 +102,7 @@ func TestKillOfTheDead(t *testing.T) {
 		"Task not running", "Container not running: 1", "API error (409): Container 1 is not running",
 	} {
 		r.nomad.answer("PUT client/allocation/a1/signal", http.StatusInternalServerError, text)
-		if err := r.killTask(ctx, translate.DriverDocker, newAlloc("a1", "running", nil), "web"); err != nil {
+		if err := r.stopper.killTask(ctx, translate.DriverDocker, newAlloc("a1", "running", nil), "web"); err != nil {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -166,6 +166,6 @@ func TestStartIsNotCanceledAfterwards(t *testing.T) {
 	e := entry("pending", nil)
 	e.Job.ID, e.Allocs[0].DesiredStatus = translate.JobID(r.Cluster, pod.UID), "stop"
 	r.runs["web-a1"] = history(stillRuns)
-	r.cancelStarts(t.Context(), e)
+	r.stopper.cancelStarts(t.Context(), e)
 	r.wantAgentCalls()
 }

@@ -8,9 +8,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
-	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
 // The cleanup of a deleted pod follows Nomad's events. But Nomad can skip events, and it can commit a registration
@@ -113,28 +110,6 @@ func (c *Controller) checkLeftovers(ctx context.Context) {
 		}
 		l.mu.Unlock()
 	}
-}
-
-// endOverdue reports whether a deleted pod has ended, and Nomad has failed to say so for a while.
-//
-// A client that learns late of the job's stop restarts a container. So the agent must first prevent that, and only
-// its records in a later pass count.
-func (c *Controller) endOverdue(ctx context.Context, p *pass.Pass) bool {
-	e, left := c.endings.Get(p.Pod.UID), liveAll(p.Entry)
-	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || c.Clock.Since(e.at) < leftoverInterval || !c.observer.endMissed(left) {
-		return false
-	}
-	if e.byAgent || e.blocked {
-		return true
-	}
-	for _, a := range left {
-		if err := c.agents.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID}); err != nil {
-			c.Log.Debug("preventing restarts failed, retrying", "allocation", a.ID, "error", err)
-			return false
-		}
-	}
-	c.endings.Update(p.Pod.UID, func(e *ending) { e.blocked = true })
-	return false
 }
 
 // purgeEnded purges the stopped jobs of a deleted pod whose end Nomad has missed.

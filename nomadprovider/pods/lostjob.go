@@ -92,7 +92,7 @@ func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message
 			continue
 		}
 		to := agents.Pod{Client: client, Allocation: allocation}
-		if err := c.askAgent(ctx, p.Pod.UID, to, podview.GracePeriod(p.Pod)); err != nil {
+		if err := c.stopper.askAgent(ctx, p.Pod.UID, to, podview.GracePeriod(p.Pod)); err != nil {
 			return false, fmt.Errorf("stop allocation %s: %w", to.Allocation, err)
 		}
 	}

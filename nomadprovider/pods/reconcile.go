@@ -33,14 +33,14 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	if c.awaitsLedger(uid, pod) {
 		return 0, nil
 	}
-	if err := c.killStrays(ctx, uid, entry); err != nil {
+	if err := c.stopper.killStrays(ctx, uid, entry); err != nil {
 		return strayRetry, c.awaitStrays(ctx, pod, entry, err)
 	}
 	retryClaims, claimsErr := c.claims.Keep(ctx, uid, pod, entry)
 	out := outcome{retryClaims, claimsErr}
 	defer func() { requeueAfter, err = sooner(requeueAfter, out.requeueAfter), errors.Join(err, out.err) }()
 	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
-	c.cancelStarts(ctx, entry)
+	c.stopper.cancelStarts(ctx, entry)
 	c.breakSilence(ctx, uid, pod, entry)
 	entry = c.observer.withConfirmedEnds(entry)
 	if pod == nil {
@@ -181,7 +181,7 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 	if (expired || translate.Finished(p.Pod, &status)) && !p.Entry.Job.Stopped && len(live(p.Entry)) > 0 {
 		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
 		// including sidecars and containers that wait to start.
-		out.add(c.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
+		out.add(c.stopper.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
 	}
 	c.status.RecordSyncError(p.Pod, out.err)
 

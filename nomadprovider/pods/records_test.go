@@ -239,10 +239,10 @@ func TestCopyOfFinishedPod(t *testing.T) {
 	if d := r.newPass(pod, e, true).Disruption(); d.Reason != "" {
 		t.Errorf("got disruption %v", d)
 	}
-	r.cancelStarts(t.Context(), e)
+	r.stopper.cancelStarts(t.Context(), e)
 	r.wantAgentCalls()
 	second.DesiredStatus = api.AllocDesiredStatusStop
-	r.cancelStarts(t.Context(), e)
+	r.stopper.cancelStarts(t.Context(), e)
 	r.wantAgentCalls("block a2")
 }
 

@@ -15,7 +15,6 @@ type steps struct {
 	growths     perpod.Map[growthJob]         // growth.go
 	lostJobs    perpod.Map[lostJob]           // lostjob.go
 	silences    perpod.Map[silence]           // silent.go
-	endings     perpod.Map[ending]            // grace.go
 	deletions   perpod.Map[deletion]          // delete.go
 }
 
@@ -30,7 +29,7 @@ func (c *Controller) forget(uid types.UID) {
 	for _, step := range []interface{ Forget(types.UID) }{
 		&c.placer.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.deliverer.annotated,
 		&c.placer.avoided, &c.retries, &c.deliverer.projections, &c.deliverer.files,
-		&c.endings, &c.deletions,
+		&c.stopper.endings, &c.deletions,
 		&c.invalidJobs, &c.lostJobs, &c.silences,
 	} {
 		step.Forget(uid)
@@ -38,6 +37,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.observer.forget(uid)
 	c.deliverer.forget(uid)
 	c.placer.forget(uid)
+	c.stopper.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

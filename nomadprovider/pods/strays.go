@@ -23,33 +23,33 @@ import (
 const strayRetry = 10 * time.Second
 
 // killStrays has the agent kill the strays of a pod. It does not wait for a client that is lost or has no agent.
-func (c *Controller) killStrays(ctx context.Context, uid types.UID, entry allocs.Entry) error {
+func (sp *stopper) killStrays(ctx context.Context, uid types.UID, entry allocs.Entry) error {
 	all := slices.Clone(entry.Allocs)
 	for _, job := range entry.Ephemeral {
 		all = append(all, job.Allocs...)
 	}
 	for _, a := range all {
-		if !a.ClientTerminalStatus() || c.sent.Get(uid, a.ID).StraysKilled || !c.observer.expectsAgent(a.NodeID) {
+		if !a.ClientTerminalStatus() || sp.sent.Get(uid, a.ID).StraysKilled || !sp.observer.expectsAgent(a.NodeID) {
 			continue
 		}
-		if client, _ := c.Fleet.Client(a.NodeID); fleet.Unreachable(client) {
+		if client, _ := sp.fleet.Client(a.NodeID); fleet.Unreachable(client) {
 			continue
 		}
-		names := c.observer.activity(a).Strays(a)
+		names := sp.observer.activity(a).Strays(a)
 		for _, name := range names {
-			if err := c.agents.KillStray(ctx, a.NodeID, name); err != nil {
+			if err := sp.agents.KillStray(ctx, a.NodeID, name); err != nil {
 				return fmt.Errorf("a container may still run on Nomad client %s: start Docker and the agent there: %w",
 					a.NodeName, err)
 			}
 		}
 		if len(names) > 0 {
-			c.sent.Update(uid, a.ID, func(r *podagents.Record) { r.StraysKilled = true })
+			sp.sent.Update(uid, a.ID, func(r *podagents.Record) { r.StraysKilled = true })
 		}
 	}
 	return nil
 }
 
-// awaitStrays reports why [Controller.killStrays] has failed, and takes the pod out of its Services. pod can be nil.
+// awaitStrays reports why [stopper.killStrays] has failed, and takes the pod out of its Services. pod can be nil.
 func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry allocs.Entry, why error) error {
 	if pod == nil {
 		return why

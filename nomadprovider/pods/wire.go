@@ -92,4 +92,8 @@ func addSteps(c *Controller) {
 		status: c.status, pods: c.pods, queue: c.queue, marks: c.marks, observer: c.observer, objects: c.objects,
 		once: c.once, deliverer: c.deliverer, evaluating: newEvaluationLimiter(),
 	}
+	c.stopper = &stopper{
+		fleet: c.Fleet, clock: c.Clock, log: c.Log, jobs: c.jobs, observer: c.observer, agents: c.agents,
+		sent: c.sent, claims: c.claims, once: c.once, placer: c.placer,
+	}
 }
