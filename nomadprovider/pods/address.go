@@ -24,12 +24,12 @@ import (
 const reasonNoAddress = "FailedAddress"
 
 // admitAddress adds the address that a VM keeps to the pass and to its new job. It returns false if the pod must wait.
-func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Job) (ready bool, err error) {
+func (sr *starter) admitAddress(ctx context.Context, p *pass.Pass, job *api.Job) (ready bool, err error) {
 	claim := podaddress.Claim(p.Pod)
 	if claim == "" || p.Driver != translate.DriverQemu {
 		return true, nil
 	}
-	pv := c.objects.Volume(p.Pod, claim)
+	pv := sr.objects.Volume(p.Pod, claim)
 	if pv == nil {
 		return false, nil
 	}
@@ -37,22 +37,22 @@ func (c *Controller) admitAddress(ctx context.Context, p *pass.Pass, job *api.Jo
 	// In a pool, the job's constraint finds a current client for a VM that has its address already.
 	if agentversion.Version(p.Profile.Agent).Lacks(agentversion.KeptAddress) &&
 		(p.Profile.Client != "" || !state.Address.IsValid()) {
-		c.queue.waitForClients(p.Pod.UID)
-		return false, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, "the VM cannot keep its address: an agent of Node "+
+		sr.queue.waitForClients(p.Pod.UID)
+		return false, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, "the VM cannot keep its address: an agent of Node "+
 			p.Pod.Spec.NodeName+" is of an earlier release: upgrade the package on its Nomad clients")
 	}
-	pending, err := podaddress.Ask(ctx, c.Kube, pv)
+	pending, err := podaddress.Ask(ctx, sr.kube, pv)
 	if pending == "" {
 		p.Admitted.Address = state.Address
 		return true, admission.SetAddress(job, state.Address)
 	}
 	if !apierrors.IsConflict(err) {
-		c.status.RecordSyncError(p.Pod, err)
+		sr.status.RecordSyncError(p.Pod, err)
 	}
 	if state.Refused != "" {
-		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
+		sr.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
 	}
-	return false, errors.Join(err, c.status.ReportWaiting(ctx, p, pass.ReasonCreating, pending))
+	return false, errors.Join(err, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, pending))
 }
 
 // routeAddress brings the address of a VM to its allocation, once that has the reservation.

@@ -32,9 +32,9 @@ func hostPorts(pod *corev1.Pod) (keys []string) {
 
 // portsTaken reports whether another pod on the node uses one of this pod's host ports. The other pod counts only if it
 // was created earlier or already has a job.
-func (c *Controller) portsTaken(pod *corev1.Pod) bool {
+func (sr *starter) portsTaken(pod *corev1.Pod) bool {
 	for _, port := range hostPorts(pod) {
-		others, _ := c.pods.informerOf[pod.Spec.NodeName].GetIndexer().ByIndex(byHostPort, port) // the index exists
+		others, _ := sr.pods.informerOf[pod.Spec.NodeName].GetIndexer().ByIndex(byHostPort, port) // the index exists
 		for _, o := range others {
 			other := o.(*corev1.Pod)
 			if other.UID == pod.UID || other.Spec.NodeName != pod.Spec.NodeName || finished(other) {
@@ -42,7 +42,7 @@ func (c *Controller) portsTaken(pod *corev1.Pod) bool {
 			}
 			reason := status.Rejection(&other.Status)
 			mayStart := reason == "" || reason == pass.ReasonNodePorts
-			if _, registered := c.jobs.Get(other.UID); registered || mayStart && createdBefore(other, pod) {
+			if _, registered := sr.jobs.Get(other.UID); registered || mayStart && createdBefore(other, pod) {
 				return true
 			}
 		}

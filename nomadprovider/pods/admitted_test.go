@@ -31,7 +31,7 @@ func TestTooManyBytesOfFiles(t *testing.T) {
 		source.Items = append(source.Items, corev1.KeyToPath{Key: "key", Path: fmt.Sprint(i)})
 	}
 	r.waitForObjects(pod)
-	r.must(r.start(ctx, r.unregistered(pod)))
+	r.must(r.starter.start(ctx, r.unregistered(pod)))
 	r.wantEvent("Warning ProjectionTooLarge spec.volumes[v]: the pod exceeds the limit of 32 MiB")
 	r.wantRequests()
 }

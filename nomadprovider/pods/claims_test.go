@@ -39,7 +39,7 @@ func TestClaimIsAwaited(t *testing.T) {
 	step := func() {
 		t.Helper()
 		r.waitForObjects(pod)
-		if _, err := r.start(ctx, r.unregistered(r.read(pod))); err != nil {
+		if _, err := r.starter.start(ctx, r.unregistered(r.read(pod))); err != nil {
 			t.Fatal(err)
 		}
 	}

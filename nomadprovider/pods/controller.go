@@ -123,14 +123,16 @@ type Controller struct {
 	// synced is true after the caches are complete.
 	synced atomic.Bool
 
-	mu    sync.Mutex
-	guard orphanGuard
+	mu           sync.Mutex
+	guard        orphanGuard
+	debugRetries backoffs
 
 	// The steps. Each uses only those above it.
 	observer  *observer
 	deliverer *deliverer
 	placer    *placer
 	stopper   *stopper
+	starter   *starter
 	// end of steps
 }
 

@@ -304,7 +304,7 @@ func TestStartAgain(t *testing.T) {
 		{Type: api.TaskDriverFailure, Time: epoch.UnixNano(), DisplayMessage: "Failed to pull `img`: no such host"},
 	}}
 	e := allocs.Entry{Job: podJob(), Allocs: []*api.Allocation{newAlloc("a1", "failed", tasks{"web": failed})}}
-	delay, err := r.recreateJob(ctx, r.newPass(pod, e, true))
+	delay, err := r.starter.recreateJob(ctx, r.newPass(pod, e, true))
 	if err != nil || delay != 10*time.Second {
 		t.Errorf("requeue after %s, %v", delay, err)
 	}
@@ -319,7 +319,7 @@ func TestStartAgain(t *testing.T) {
 	}
 	e.Job.Stopped = true
 	r.clock.Step(10 * time.Second)
-	if _, err := r.recreateJob(ctx, r.newPass(got, e, true)); err != nil {
+	if _, err := r.starter.recreateJob(ctx, r.newPass(got, e, true)); err != nil {
 		t.Fatal(err)
 	}
 	if asked := strings.Join(r.nomad.take(), "\n"); !strings.Contains(asked, "purge") {
@@ -327,7 +327,7 @@ func TestStartAgain(t *testing.T) {
 	}
 	// The next job fails, too.
 	e.Allocs = []*api.Allocation{newAlloc("a2", "failed", tasks{"web": failed})}
-	if delay, err = r.recreateJob(ctx, r.newPass(got, e, true)); err != nil || delay != 20*time.Second {
+	if delay, err = r.starter.recreateJob(ctx, r.newPass(got, e, true)); err != nil || delay != 20*time.Second {
 		t.Errorf("requeue after %s, %v", delay, err)
 	}
 	if w := r.read(pod).Status.ContainerStatuses[0].State.Waiting; w == nil || w.Reason != "ImagePullBackOff" {

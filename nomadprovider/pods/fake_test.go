@@ -587,7 +587,7 @@ func (r *fixture) mustSync(pod *corev1.Pod, e allocs.Entry) time.Duration {
 	r.t.Helper()
 	p := r.newPass(r.read(pod), e, true)
 	if p.FailedToStart() {
-		return r.must(r.recreateJob(r.t.Context(), p))
+		return r.must(r.starter.recreateJob(r.t.Context(), p))
 	}
 	return r.must(r.sync(r.t.Context(), p))
 }

@@ -32,7 +32,7 @@ func TestNewJobForMachineType(t *testing.T) {
 	if e.Job.CreateIndex++; pass.Decide(r.newPass(r.read(pod), e, true)).Step != pass.Run {
 		t.Error("the next job is replaced, too")
 	}
-	result, _, err := r.translate(ctx, r.unregistered(pod))
+	result, _, err := r.starter.translate(ctx, r.unregistered(pod))
 	r.must(0, err)
 	args := result.Job.TaskGroups[0].Tasks[0].Config["args"].([]string)
 	if !slices.Equal(args[len(args)-2:], []string{"-machine", name}) ||

@@ -29,7 +29,7 @@ func (r *fixture) nfsPod(status string) (*corev1.Pod, allocs.Entry) {
 		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
 	})
 	r.waitForObjects(pod)
-	result, _, err := r.translate(ctx, r.unregistered(pod))
+	result, _, err := r.starter.translate(ctx, r.unregistered(pod))
 	r.must(0, err)
 	e := entry(status, nil)
 	e.Job.Admission, e.Job.Layout = result.Job.Meta[admission.Meta], translate.JobLayout(result.Job.Meta)

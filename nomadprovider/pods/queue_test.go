@@ -72,7 +72,7 @@ func TestPodWithTooManyMissingObjectsWaits(t *testing.T) {
 			p.Spec.ImagePullSecrets = append(p.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: fmt.Sprint("s", i)})
 		}
 	})
-	if r.must(r.start(ctx, r.unregistered(pod))) == 0 {
+	if r.must(r.starter.start(ctx, r.unregistered(pod))) == 0 {
 		t.Error("the pod gets no further pass")
 	}
 	r.wantRequests()

@@ -97,7 +97,7 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 	case pass.StopFinished:
 		return 0, c.stopFinished(ctx, p)
 	case pass.Start:
-		return c.start(ctx, p)
+		return c.starter.start(ctx, p)
 	case pass.Withdraw:
 		return 0, c.placer.withdraw(ctx, p, v.Why)
 	case pass.Fail:
@@ -107,7 +107,7 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 		return retryAfter, err
 	}
 	if v.Step == pass.Recreate {
-		return c.recreateJob(ctx, p)
+		return c.starter.recreateJob(ctx, p)
 	}
 	return c.run(ctx, p)
 }

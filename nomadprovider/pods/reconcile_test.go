@@ -103,12 +103,12 @@ func TestNomadDoesNotAnswer(t *testing.T) {
 func TestRefuseOrWait(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(nil)
-	if err := r.handleStartError(ctx, r.unregistered(pod), errors.New("unreachable")); err == nil || len(r.patches()) > 0 {
+	if err := r.starter.handleStartError(ctx, r.unregistered(pod), errors.New("unreachable")); err == nil || len(r.patches()) > 0 {
 		t.Errorf("temporary error: %v %v", err, r.patches())
 	}
 	missing := &translate.MissingError{Messages: []string{`configmap "c" not found`}}
 	for range 3 {
-		if err := r.handleStartError(ctx, r.unregistered(r.read(pod)), missing); err != nil {
+		if err := r.starter.handleStartError(ctx, r.unregistered(r.read(pod)), missing); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -132,7 +132,7 @@ func TestRefuseOrWait(t *testing.T) {
 	} {
 		r := newFixture(t)
 		pod := r.pod(nil)
-		if err := r.handleStartError(ctx, r.unregistered(pod), f.err); err != nil {
+		if err := r.starter.handleStartError(ctx, r.unregistered(pod), f.err); err != nil {
 			t.Fatal(err)
 		}
 		s := r.read(pod).Status
@@ -409,7 +409,7 @@ func TestHostPortIsTaken(t *testing.T) {
 	}
 	first, later, other := create("first", 8080, 0), create("later", 8080, second), create("other", 8081, second)
 	for _, p := range []*corev1.Pod{first, later, other} {
-		if _, err := r.start(ctx, r.unregistered(p)); err != nil {
+		if _, err := r.starter.start(ctx, r.unregistered(p)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -425,7 +425,7 @@ func TestHostPortIsTaken(t *testing.T) {
 	done := r.read(first)
 	done.Status.Phase = corev1.PodSucceeded
 	r.cachePod(done)
-	if r.portsTaken(create("next", 8080, 2*second)) {
+	if r.starter.portsTaken(create("next", 8080, 2*second)) {
 		t.Error("the port of a pod that has finished is still taken")
 	}
 }

@@ -24,10 +24,13 @@ type retry struct {
 	at       time.Time // when to create the next job
 }
 
-// countFailure returns the back-off of a job after an allocation has failed. It counts each allocation once. If the
+// backoffs has the retries of each pod, by job ID.
+type backoffs struct{ perpod.Map[map[string]retry] }
+
+// count returns the back-off of a job after an allocation has failed. It counts each allocation once. If the
 // client is at fault, the back-off does not grow, so that the pod starts soon after the client has recovered.
-func (c *Controller) countFailure(uid types.UID, job, alloc string, clientAtFault bool) retry {
-	r := c.retries.Get(uid)[job]
+func (b *backoffs) count(uid types.UID, job, alloc string, clientAtFault bool, now time.Time) retry {
+	r := b.Get(uid)[job]
 	if r.alloc == alloc {
 		return r
 	}
@@ -36,26 +39,27 @@ func (c *Controller) countFailure(uid types.UID, job, alloc string, clientAtFaul
 	}
 	// Wait 10 s after the first failure, as a kubelet does after a failed image pull. Backoff(0) and Backoff(1) return
 	// no delay, so start with Backoff(2).
-	r = retry{alloc: alloc, failures: r.failures + 1, at: c.Clock.Now().Add(podtime.Backoff(r.failures + 2))}
-	c.retries.Swap(uid, perpod.With(c.retries.Get(uid), job, r))
+	r = retry{alloc: alloc, failures: r.failures + 1, at: now.Add(podtime.Backoff(r.failures + 2))}
+	b.Swap(uid, perpod.With(b.Get(uid), job, r))
 	return r
 }
 
 // recreateJob replaces a job that failed to start. It reports the failure in the pod's status, waits for the back-off,
 // and purges the job. Nomad's event for the purge requeues the pod, and the next pass registers a new job.
-func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	c.status.EndDelay(p.Pod.UID)
-	r := c.countFailure(p.Pod.UID, p.Entry.Job.ID, p.Alloc.ID, p.Containers.Any((*podview.Container).ClientAtFault))
-	left := r.at.Sub(c.Clock.Now())
+func (sr *starter) recreateJob(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	sr.status.EndDelay(p.Pod.UID)
+	clientAtFault := p.Containers.Any((*podview.Container).ClientAtFault)
+	r := sr.retries.count(p.Pod.UID, p.Entry.Job.ID, p.Alloc.ID, clientAtFault, sr.clock.Now())
+	left := r.at.Sub(sr.clock.Now())
 	ended := len(live(p.Entry)) == 0
 	if ended || left <= 0 {
-		if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
+		if err := sr.jobs.Stop(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 	}
 	facts := p.Facts()
 	facts.Retrying, facts.FailedStarts = true, uint64(r.failures)
-	if err := c.status.Patch(ctx, p, translate.Status(p.Pod, p.Alloc, facts)); err != nil {
+	if err := sr.status.Patch(ctx, p, translate.Status(p.Pod, p.Alloc, facts)); err != nil {
 		return 0, err
 	}
 	if left > 0 {
@@ -64,6 +68,6 @@ func (c *Controller) recreateJob(ctx context.Context, p *pass.Pass) (time.Durati
 	if !ended {
 		return 0, nil // the pod is requeued when the allocation ends
 	}
-	c.deliverer.startOver(p.Pod.UID)
-	return 0, c.jobs.Purge(ctx, p.Entry)
+	sr.deliverer.startOver(p.Pod.UID)
+	return 0, sr.jobs.Purge(ctx, p.Entry)
 }

@@ -27,39 +27,39 @@ func controlledBy(pod *corev1.Pod, apiVersion, kind string) bool {
 
 // reject fails a pod that has no job and cannot get one. If its owner would flood the cluster with replacements, the
 // pod stays Pending instead.
-func (c *Controller) reject(ctx context.Context, p *pass.Pass, reason, message string) error {
+func (sr *starter) reject(ctx context.Context, p *pass.Pass, reason, message string) error {
 	if status.Rejection(&p.Pod.Status) != reason {
-		c.Recorder.Event(p.Pod, corev1.EventTypeWarning, reason, pass.Truncate(message, 1000))
+		sr.recorder.Event(p.Pod, corev1.EventTypeWarning, reason, pass.Truncate(message, 1000))
 	}
 	if replacedAtOnce(p.Pod) {
-		return c.status.ReportWaiting(ctx, p, reason, pass.Truncate(message, 2000))
+		return sr.status.ReportWaiting(ctx, p, reason, pass.Truncate(message, 2000))
 	}
-	return c.status.Fail(ctx, p, pass.Because(reason, message))
+	return sr.status.Fail(ctx, p, pass.Because(reason, message))
 }
 
 // rejectPorts rejects a pod whose host port is in use. The pod of a StatefulSet fails after a delay, because
 // Kubernetes' conformance suite requires its replacement. A StatefulSet leaves no failed pods behind.
-func (c *Controller) rejectPorts(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+func (sr *starter) rejectPorts(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	const message = "Pod was rejected: " + messagePorts
 	if controlledBy(p.Pod, "apps/v1", "StatefulSet") && status.Rejection(&p.Pod.Status) == pass.ReasonNodePorts &&
-		c.Clock.Since(p.Pod.CreationTimestamp.Time) >= portRetry {
-		return 0, c.status.Fail(ctx, p, pass.Because(pass.ReasonNodePorts, message))
+		sr.clock.Since(p.Pod.CreationTimestamp.Time) >= portRetry {
+		return 0, sr.status.Fail(ctx, p, pass.Because(pass.ReasonNodePorts, message))
 	}
-	return portRetry, c.reject(ctx, p, pass.ReasonNodePorts, message)
+	return portRetry, sr.reject(ctx, p, pass.ReasonNodePorts, message)
 }
 
 // jobWasRejected reports whether Nomad has rejected the job that this process made for the pod. Only a restart, which
 // can bring another configuration, is worth another try.
-func (c *Controller) jobWasRejected(pod *corev1.Pod) bool { return c.invalidJobs.Get(pod.UID) }
+func (sr *starter) jobWasRejected(pod *corev1.Pod) bool { return sr.invalidJobs.Get(pod.UID) }
 
 // rejectJob rejects a pod whose job Nomad finds invalid. The pod gives up its room and its claims.
-func (c *Controller) rejectJob(ctx context.Context, p *pass.Pass, cause error) error {
-	c.status.EndDelay(p.Pod.UID)
-	if err := c.reject(ctx, p, pass.ReasonJobRejected, "Nomad rejected the pod's job: "+cause.Error()); err != nil {
+func (sr *starter) rejectJob(ctx context.Context, p *pass.Pass, cause error) error {
+	sr.status.EndDelay(p.Pod.UID)
+	if err := sr.reject(ctx, p, pass.ReasonJobRejected, "Nomad rejected the pod's job: "+cause.Error()); err != nil {
 		return err
 	}
-	c.invalidJobs.Swap(p.Pod.UID, true)
-	c.placer.releaseSeat(p.Pod.UID)
-	c.Ledger.Cancel(p.Pod.UID)
+	sr.invalidJobs.Swap(p.Pod.UID, true)
+	sr.placer.releaseSeat(p.Pod.UID)
+	sr.ledger.Cancel(p.Pod.UID)
 	return nil
 }

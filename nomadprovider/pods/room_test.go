@@ -16,7 +16,7 @@ func TestJobOfEarlierTryStopsAvoiding(t *testing.T) {
 	r.placer.room = room.New(room.Options{})
 	pod, s := r.pod(nil), r.placer
 	r.nomad.answer("PUT jobs", http.StatusInternalServerError, api.RegisterEnforceIndexErrPrefix)
-	r.must(r.start(ctx, r.unregistered(pod)))
+	r.must(r.starter.start(ctx, r.unregistered(pod)))
 	failure := &api.AllocationMetric{ConstraintFiltered: map[string]int{"${node.unique.id} not client": 1}}
 	if _, outdated := s.compare(pod, allocs.Entry{Job: podJob(), Failure: failure}); !outdated {
 		t.Error("the job avoids its client forever")

@@ -8,14 +8,12 @@ import (
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	invalidJobs perpod.Map[bool]              // reject.go
-	retries     perpod.Map[map[string]retry]  // recreate.go: by job ID
-	repeats     perpod.Map[repeatRequest]     // restart.go
-	replaced    perpod.Map[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
-	growths     perpod.Map[growthJob]         // growth.go
-	lostJobs    perpod.Map[lostJob]           // lostjob.go
-	silences    perpod.Map[silence]           // silent.go
-	deletions   perpod.Map[deletion]          // delete.go
+	repeats   perpod.Map[repeatRequest]     // restart.go
+	replaced  perpod.Map[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
+	growths   perpod.Map[growthJob]         // growth.go
+	lostJobs  perpod.Map[lostJob]           // lostjob.go
+	silences  perpod.Map[silence]           // silent.go
+	deletions perpod.Map[deletion]          // delete.go
 }
 
 // forget deletes everything that the controller knows of a pod, unless the pod still holds claims.
@@ -28,9 +26,9 @@ func (c *Controller) forget(uid types.UID) {
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
 		&c.placer.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.deliverer.annotated,
-		&c.placer.avoided, &c.retries, &c.deliverer.projections, &c.deliverer.files,
+		&c.placer.avoided, &c.deliverer.projections, &c.deliverer.files,
 		&c.stopper.endings, &c.deletions,
-		&c.invalidJobs, &c.lostJobs, &c.silences,
+		&c.starter.invalidJobs, &c.lostJobs, &c.silences,
 	} {
 		step.Forget(uid)
 	}
@@ -38,6 +36,8 @@ func (c *Controller) forget(uid types.UID) {
 	c.deliverer.forget(uid)
 	c.placer.forget(uid)
 	c.stopper.forget(uid)
+	c.debugRetries.Forget(uid)
+	c.starter.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

@@ -22,7 +22,7 @@ func TestVMWithoutAddressSaysWhy(t *testing.T) {
 		r.waitForObjects(pod)
 		p := r.unregistered(pod)
 		p.Driver, p.Profile.Agent = translate.DriverQemu, agent
-		if ready, err := r.admitAddress(ctx, p, &api.Job{}); ready || err != nil {
+		if ready, err := r.starter.admitAddress(ctx, p, &api.Job{}); ready || err != nil {
 			t.Fatalf("agent %d: got %t and error %v", agent, ready, err)
 		}
 		if got := r.read(pod).Status.ContainerStatuses[0].State.Waiting.Message; !strings.Contains(got, want) {

@@ -96,4 +96,9 @@ func addSteps(c *Controller) {
 		fleet: c.Fleet, clock: c.Clock, log: c.Log, jobs: c.jobs, observer: c.observer, agents: c.agents,
 		sent: c.sent, claims: c.claims, once: c.once, placer: c.placer,
 	}
+	c.starter = &starter{
+		fleet: c.Fleet, clock: c.Clock, recorder: c.Recorder, cluster: c.Cluster, ledger: c.Ledger, kube: c.Kube,
+		jobs: c.jobs, status: c.status, pods: c.pods, queue: c.queue, marks: c.marks, claims: c.claims,
+		objects: c.objects, writer: c.writer, once: c.once, deliverer: c.deliverer, placer: c.placer,
+	}
 }

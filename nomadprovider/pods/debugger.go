@@ -203,7 +203,7 @@ func (c *Controller) failEphemeral(pod *corev1.Pod, name, reason, message string
 func (c *Controller) recreateEphemeral(
 	ctx context.Context, p *pass.Pass, job allocs.Entry,
 ) (failures uint64, requeueAfter time.Duration, err error) {
-	r := c.countFailure(p.Pod.UID, job.Job.ID, job.Allocs[0].ID, false)
+	r := c.debugRetries.count(p.Pod.UID, job.Job.ID, job.Allocs[0].ID, false, c.Clock.Now())
 	if left := r.at.Sub(c.Clock.Now()); left > 0 {
 		return uint64(r.failures), left, c.jobs.Stop(ctx, job.Job)
 	}
