@@ -133,6 +133,7 @@ type Controller struct {
 	placer    *placer
 	stopper   *stopper
 	starter   *starter
+	resizer   *resizer
 	// end of steps
 }
 

@@ -28,20 +28,20 @@ type growthJob struct {
 }
 
 // reserveGrowth asks Nomad for an amount, and returns how much of it is reserved now.
-func (c *Controller) reserveGrowth(
+func (rz *resizer) reserveGrowth(
 	ctx context.Context, p *pass.Pass, amount podsize.Reservation,
 ) (held podsize.Reservation, requeueAfter time.Duration, err error) {
 	if amount == held {
-		return held, 0, c.releaseGrowth(ctx, p)
+		return held, 0, rz.releaseGrowth(ctx, p)
 	}
-	g, entry := c.growths.Get(p.Pod.UID), p.Entry.Ephemeral[podsize.GrowthName]
-	defer func() { c.growths.Swap(p.Pod.UID, g) }()
+	g, entry := rz.growths.Get(p.Pod.UID), p.Entry.Ephemeral[podsize.GrowthName]
+	defer func() { rz.growths.Swap(p.Pod.UID, g) }()
 	for _, a := range live(entry) {
 		if a.DesiredStatus != api.AllocDesiredStatusRun || a.NodeID != p.Alloc.NodeID || entry.Job.Stopped {
 			continue
 		}
 		if g.alloc != a.ID {
-			if held, err = c.jobs.ReservedBy(ctx, a); err != nil {
+			if held, err = rz.jobs.ReservedBy(ctx, a); err != nil {
 				return held, 0, err
 			}
 			g.held, g.alloc = held, a.ID
@@ -54,8 +54,8 @@ func (c *Controller) reserveGrowth(
 		pause = evaluationPause
 	}
 	if g.asked != amount || !held.Covers(amount) && p.Now.Sub(g.at) >= pause {
-		job := translate.GrowthJob(p.Pod, p.Alloc.NodeID, amount, translate.Inputs{Cluster: c.Cluster, Node: p.Profile})
-		if err := c.jobs.Update(ctx, p.Entry.Job.Namespace, job); err != nil {
+		job := translate.GrowthJob(p.Pod, p.Alloc.NodeID, amount, translate.Inputs{Cluster: rz.cluster, Node: p.Profile})
+		if err := rz.jobs.Update(ctx, p.Entry.Job.Namespace, job); err != nil {
 			g.asked = podsize.Reservation{} // Nomad may have taken it
 			return held, 0, err
 		}
@@ -68,26 +68,26 @@ func (c *Controller) reserveGrowth(
 }
 
 // releaseUnusedGrowth stops the job if the pod cannot run in its allocation any more.
-func (c *Controller) releaseUnusedGrowth(ctx context.Context, p *pass.Pass) error {
+func (rz *resizer) releaseUnusedGrowth(ctx context.Context, p *pass.Pass) error {
 	if finished(p.Pod) || !p.Registered || p.Alloc != nil && p.Alloc.ClientTerminalStatus() {
-		return c.releaseGrowth(ctx, p)
+		return rz.releaseGrowth(ctx, p)
 	}
 	return nil
 }
 
 // releaseGrowth stops the job. It is purged with the pod's.
-func (c *Controller) releaseGrowth(ctx context.Context, p *pass.Pass) error {
-	c.growths.Forget(p.Pod.UID)
+func (rz *resizer) releaseGrowth(ctx context.Context, p *pass.Pass) error {
+	rz.growths.Forget(p.Pod.UID)
 	if entry := p.Entry.Ephemeral[podsize.GrowthName]; entry.Job.ID != "" {
-		return c.jobs.Stop(ctx, entry.Job)
+		return rz.jobs.Stop(ctx, entry.Job)
 	}
 	return nil
 }
 
 // growthDelay returns how long the status should still wait for Nomad.
-func (c *Controller) growthDelay(p *pass.Pass) time.Duration {
+func (rz *resizer) growthDelay(p *pass.Pass) time.Duration {
 	if p.Resize.Pending == "" {
 		return 0
 	}
-	return max(0, c.growths.Get(p.Pod.UID).at.Add(growthPatience).Sub(p.Now))
+	return max(0, rz.growths.Get(p.Pod.UID).at.Add(growthPatience).Sub(p.Now))
 }

@@ -74,7 +74,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 			c.status.Reach(uid, status.PodPlaced)
 		}
 		out.add(c.syncEphemeral(ctx, p))
-		out.add(0, c.releaseUnusedGrowth(ctx, p))
+		out.add(0, c.resizer.releaseUnusedGrowth(ctx, p))
 	}
 	out.add(c.act(ctx, p, v, claimsErr))
 	return sooner(v.Within, c.observer.remember(p)), nil
@@ -159,7 +159,7 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 	c.status.RecordPlacement(p)
 	var out outcome
 	out.add(c.placer.evaluateAgain(ctx, p))
-	out.add(c.syncSize(ctx, p))
+	out.add(c.resizer.syncSize(ctx, p))
 	out.add(0, c.routeAddress(ctx, p))
 	out.add(c.deliverer.syncProjection(ctx, p))
 	out.add(c.deliverer.reportDone(ctx, p))
@@ -190,7 +190,7 @@ func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, err
 	if over && p.Alloc != nil {
 		status = translate.FinalStatus(p.Pod, status, facts)
 	}
-	switch delay = max(delay, c.status.FirstDelay(p), p.ImageDelay(), c.growthDelay(p)); {
+	switch delay = max(delay, c.status.FirstDelay(p), p.ImageDelay(), c.resizer.growthDelay(p)); {
 	case over && expired:
 		return 0, c.status.Fail(ctx, p, pass.DeadlineExceeded)
 	case delay > 0:

@@ -10,7 +10,6 @@ import (
 type steps struct {
 	repeats   perpod.Map[repeatRequest]     // restart.go
 	replaced  perpod.Map[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
-	growths   perpod.Map[growthJob]         // growth.go
 	lostJobs  perpod.Map[lostJob]           // lostjob.go
 	silences  perpod.Map[silence]           // silent.go
 	deletions perpod.Map[deletion]          // delete.go
@@ -25,7 +24,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.claims.Forget(uid)
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
-		&c.placer.evaluations, &c.repeats, &c.replaced, &c.growths, &c.observer.admissions, &c.deliverer.annotated,
+		&c.placer.evaluations, &c.repeats, &c.replaced, &c.resizer.growths, &c.observer.admissions, &c.deliverer.annotated,
 		&c.placer.avoided, &c.deliverer.projections, &c.deliverer.files,
 		&c.stopper.endings, &c.deletions,
 		&c.starter.invalidJobs, &c.lostJobs, &c.silences,
@@ -38,6 +37,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.stopper.forget(uid)
 	c.debugRetries.Forget(uid)
 	c.starter.forget(uid)
+	c.resizer.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

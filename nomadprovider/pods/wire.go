@@ -101,4 +101,7 @@ func addSteps(c *Controller) {
 		jobs: c.jobs, status: c.status, pods: c.pods, queue: c.queue, marks: c.marks, claims: c.claims,
 		objects: c.objects, writer: c.writer, once: c.once, deliverer: c.deliverer, placer: c.placer,
 	}
+	c.resizer = &resizer{
+		fleet: c.Fleet, cluster: c.Cluster, jobs: c.jobs, queue: c.queue, marks: c.marks, deliverer: c.deliverer,
+	}
 }
