@@ -123,9 +123,8 @@ type Controller struct {
 	// synced is true after the caches are complete.
 	synced atomic.Bool
 
-	mu           sync.Mutex
-	guard        orphanGuard
-	debugRetries backoffs
+	mu    sync.Mutex
+	guard orphanGuard
 
 	// The steps. Each uses only those above it.
 	observer  *observer
@@ -134,6 +133,7 @@ type Controller struct {
 	stopper   *stopper
 	starter   *starter
 	resizer   *resizer
+	debugger  *debugger
 	// end of steps
 }
 

@@ -9,11 +9,17 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -31,8 +37,27 @@ const (
 	exitCannotRun = 128
 )
 
+// debugger runs the ephemeral containers of pods.
+type debugger struct {
+	clock     clock.WithTicker
+	recorder  record.EventRecorder
+	cluster   string
+	jobs      *jobs.Jobs
+	status    *status.Writer
+	observer  *observer
+	agents    podagents.Agents
+	writer    *projection.Writer
+	deliverer *deliverer
+	placer    *placer
+	stopper   *stopper
+
+	retries backoffs
+}
+
+func (dg *debugger) forget(uid types.UID) { dg.retries.Forget(uid) }
+
 // syncEphemeral takes the next step for every ephemeral container of the pod.
-func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+func (dg *debugger) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
 	if len(p.Pod.Spec.EphemeralContainers) == 0 {
 		return 0, nil
 	}
@@ -40,22 +65,22 @@ func (c *Controller) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAf
 	var errs []error
 	for i := range p.Pod.Spec.EphemeralContainers {
 		ec := &p.Pod.Spec.EphemeralContainers[i]
-		f, wait, err := c.syncEphemeralContainer(ctx, p, ec)
+		f, wait, err := dg.syncEphemeralContainer(ctx, p, ec)
 		p.Ephemeral[ec.Name], requeueAfter, errs = f, sooner(requeueAfter, wait), append(errs, err)
 	}
 	if finished(p.Pod) {
 		// The rest of the pass does not update the status of a finished pod. So report the ephemeral containers here.
-		err := c.observer.readOutputs(ctx, p)
+		err := dg.observer.readOutputs(ctx, p)
 		_, _, wait := p.StatusView()
 		requeueAfter, errs = sooner(requeueAfter, wait), append(errs, err)
 		status := *p.Pod.Status.DeepCopy()
 		status.EphemeralContainerStatuses = translate.EphemeralStatuses(p.Pod, p.Facts())
-		errs = append(errs, c.status.Patch(ctx, p, status))
+		errs = append(errs, dg.status.Patch(ctx, p, status))
 	}
 	return requeueAfter, errors.Join(errs...)
 }
 
-func (c *Controller) syncEphemeralContainer(
+func (dg *debugger) syncEphemeralContainer(
 	ctx context.Context, p *pass.Pass, ec *corev1.EphemeralContainer,
 ) (f translate.EphemeralFacts, requeueAfter time.Duration, err error) {
 	job, registered := p.Entry.Ephemeral[ec.Name]
@@ -66,19 +91,19 @@ func (c *Controller) syncEphemeralContainer(
 	switch {
 	case !registered && status.State.Terminated != nil:
 	case !registered && status.ContainerID != "":
-		f.State, err = c.lostEphemeral(ctx, p, ec.Name, status.ContainerID)
+		f.State, err = dg.lostEphemeral(ctx, p, ec.Name, status.ContainerID)
 	case p.Ending():
 		if registered {
-			requeueAfter, err = c.endEphemeral(ctx, p, job)
+			requeueAfter, err = dg.endEphemeral(ctx, p, job)
 		}
 	case !registered:
-		f.State, err = c.startEphemeral(ctx, p, ec)
+		f.State, err = dg.startEphemeral(ctx, p, ec)
 	case f.Alloc == nil && job.Unplaced != "":
 		f.State = waitingFor(pass.ReasonCreating, "no Nomad client can run the container: "+job.Unplaced)
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus() && podview.Untouched(f.Alloc) && status.ContainerID == "":
-		f.FailedStarts, requeueAfter, err = c.recreateEphemeral(ctx, p, job)
+		f.FailedStarts, requeueAfter, err = dg.recreateEphemeral(ctx, p, job)
 	case f.Alloc != nil && f.Alloc.ClientTerminalStatus():
-		err = c.jobs.Stop(ctx, job.Job)
+		err = dg.jobs.Stop(ctx, job.Job)
 	}
 	return f, requeueAfter, err
 }
@@ -89,43 +114,43 @@ func waitingFor(reason, message string) corev1.ContainerState {
 
 // endEphemeral stops the job of an ephemeral container. If the pod is deleted or evicted, endEphemeral also kills the
 // container when the pod's grace period ends, because Nomad might kill it too late.
-func (c *Controller) endEphemeral(ctx context.Context, p *pass.Pass, job allocs.Entry) (time.Duration, error) {
-	if err := c.jobs.Stop(ctx, job.Job); err != nil {
+func (dg *debugger) endEphemeral(ctx context.Context, p *pass.Pass, job allocs.Entry) (time.Duration, error) {
+	if err := dg.jobs.Stop(ctx, job.Job); err != nil {
 		return 0, err
 	}
 	if left := live(job); len(left) > 0 && p.Pod.Status.Reason == pass.ReasonEvicted {
-		return c.stopper.killAt(ctx, p.Driver, left[0], c.stopper.endBy(p.Pod.UID, evictionGrace).at)
+		return dg.stopper.killAt(ctx, p.Driver, left[0], dg.stopper.endBy(p.Pod.UID, evictionGrace).at)
 	}
-	end := c.stopper.graceEnd(p.Pod.UID) // if the period begins later in this pass, the pod is requeued at its end
+	end := dg.stopper.graceEnd(p.Pod.UID) // if the period begins later in this pass, the pod is requeued at its end
 	if left := live(job); len(left) > 0 && p.Pod.DeletionTimestamp != nil && !end.IsZero() {
-		return c.stopper.killAt(ctx, p.Driver, left[0], end)
+		return dg.stopper.killAt(ctx, p.Driver, left[0], end)
 	}
 	return 0, nil
 }
 
 // lostEphemeral returns a terminated state for an ephemeral container whose job has vanished after the container ran.
-func (c *Controller) lostEphemeral(
+func (dg *debugger) lostEphemeral(
 	ctx context.Context, p *pass.Pass, name, containerID string,
 ) (corev1.ContainerState, error) {
-	id := translate.EphemeralJobID(c.Cluster, p.Pod.UID, name)
-	if err := c.jobs.ConfirmLost(ctx, p.Profile.Namespace, id); err != nil {
+	id := translate.EphemeralJobID(dg.cluster, p.Pod.UID, name)
+	if err := dg.jobs.ConfirmLost(ctx, p.Profile.Namespace, id); err != nil {
 		return corev1.ContainerState{}, err
 	}
-	state := c.terminated(reasonUnknown, "Nomad no longer has job "+id)
+	state := dg.terminated(reasonUnknown, "Nomad no longer has job "+id)
 	state.Terminated.ExitCode, state.Terminated.ContainerID = podview.ExitUnknown, containerID
 	return state, nil
 }
 
 // terminated returns the state of a container that cannot run.
-func (c *Controller) terminated(reason, message string) corev1.ContainerState {
+func (dg *debugger) terminated(reason, message string) corev1.ContainerState {
 	return corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
 		ExitCode: exitCannotRun, Reason: reason, Message: pass.Truncate(message, 2000),
-		FinishedAt: metav1.NewTime(c.Clock.Now().Truncate(time.Second)),
+		FinishedAt: metav1.NewTime(dg.clock.Now().Truncate(time.Second)),
 	}}
 }
 
 // startEphemeral registers the container's job as soon as the container can start.
-func (c *Controller) startEphemeral(
+func (dg *debugger) startEphemeral(
 	ctx context.Context, p *pass.Pass, ec *corev1.EphemeralContainer,
 ) (state corev1.ContainerState, err error) {
 	if !p.AnyStarted() { // the container joins the pod's namespaces
@@ -136,34 +161,34 @@ func (c *Controller) startEphemeral(
 			return waitingFor(pass.ReasonCreating, fmt.Sprintf("target container %q is not running", target)), nil
 		}
 	}
-	in, ready, err := c.deliverer.inputs(p)
+	in, ready, err := dg.deliverer.inputs(p)
 	if err != nil || !ready {
 		return state, err
 	}
 	namespace := p.Profile.Namespace
 	alloc := *p.Alloc // the cache omits the job
-	if alloc.Job, err = c.jobs.Read(ctx, alloc.Namespace, alloc.JobID); err != nil {
+	if alloc.Job, err = dg.jobs.Read(ctx, alloc.Namespace, alloc.JobID); err != nil {
 		return state, fmt.Errorf("read job %s: %w", alloc.JobID, err)
 	}
 	result, err := translate.EphemeralJob(p.Pod, ec.Name, &alloc, in)
 	if err == nil {
-		_, err = c.jobs.WriteVariable(ctx, c.writer, namespace, *result.Job.ID, p.Pod, result.Items, projection.Fresh)
+		_, err = dg.jobs.WriteVariable(ctx, dg.writer, namespace, *result.Job.ID, p.Pod, result.Items, projection.Fresh)
 	}
 	if err != nil {
-		return c.ephemeralStartError(p.Pod, ec.Name, err)
+		return dg.ephemeralStartError(p.Pod, ec.Name, err)
 	}
-	if state.Waiting = c.awaitImage(p, ec.Name); state.Waiting != nil {
+	if state.Waiting = dg.awaitImage(p, ec.Name); state.Waiting != nil {
 		return state, nil
 	}
 	id := *result.Job.ID
-	c.placer.noteEvaluation(p.Pod.UID)
-	created, err := c.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
+	dg.placer.noteEvaluation(p.Pod.UID)
+	created, err := dg.jobs.Register(ctx, p.Pod.UID, namespace, result.Job)
 	switch {
 	case created:
-		c.status.RecordApproximations(p.Pod, id, result.Notes)
+		dg.status.RecordApproximations(p.Pod, id, result.Notes)
 	case jobs.Rejected(err):
-		state = c.failEphemeral(p.Pod, ec.Name, pass.ReasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
-		return state, c.jobs.DeleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
+		state = dg.failEphemeral(p.Pod, ec.Name, pass.ReasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
+		return state, dg.jobs.DeleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
 	case err != nil:
 		return state, fmt.Errorf("register job %s: %w", id, err)
 	}
@@ -173,19 +198,19 @@ func (c *Controller) startEphemeral(
 // ephemeralStartError returns the state of an ephemeral container whose job could not be created. If a ConfigMap or
 // Secret is missing, the state is waiting. If the container cannot run on Nomad, the state is terminated. Any other
 // error is returned, so that the pass is retried.
-func (c *Controller) ephemeralStartError(pod *corev1.Pod, name string, err error) (corev1.ContainerState, error) {
+func (dg *debugger) ephemeralStartError(pod *corev1.Pod, name string, err error) (corev1.ContainerState, error) {
 	var rejected *translate.RejectedError
 	var missing *translate.MissingError
 	var large *projection.TooLargeError
 	switch {
 	case errors.As(err, &rejected):
-		return c.failEphemeral(pod, name, pass.ReasonUnsupported, rejected.Error()), nil
+		return dg.failEphemeral(pod, name, pass.ReasonUnsupported, rejected.Error()), nil
 	case errors.As(err, &large):
-		return c.failEphemeral(pod, name, pass.ReasonTooLarge, large.Error()), nil
+		return dg.failEphemeral(pod, name, pass.ReasonTooLarge, large.Error()), nil
 	case errors.As(err, &missing):
 		state := waitingFor(pass.ReasonConfigError, missing.Error())
 		if old := translate.EphemeralStatus(pod, name).State.Waiting; old == nil || *old != *state.Waiting {
-			c.Recorder.Event(pod, corev1.EventTypeWarning, "Failed", "Error: "+missing.Error())
+			dg.recorder.Event(pod, corev1.EventTypeWarning, "Failed", "Error: "+missing.Error())
 		}
 		return state, nil
 	}
@@ -193,19 +218,33 @@ func (c *Controller) ephemeralStartError(pod *corev1.Pod, name string, err error
 }
 
 // failEphemeral records an event for a container that cannot run, and returns its state. The pod continues to run.
-func (c *Controller) failEphemeral(pod *corev1.Pod, name, reason, message string) corev1.ContainerState {
-	c.Recorder.Event(pod, corev1.EventTypeWarning, reason, pass.Truncate("ephemeral container "+name+": "+message, 1000))
-	return c.terminated(reason, message)
+func (dg *debugger) failEphemeral(pod *corev1.Pod, name, reason, message string) corev1.ContainerState {
+	dg.recorder.Event(pod, corev1.EventTypeWarning, reason, pass.Truncate("ephemeral container "+name+": "+message, 1000))
+	return dg.terminated(reason, message)
 }
 
 // recreateEphemeral retries an ephemeral container that failed to start. It waits for a back-off, and then purges the
 // job. The purge requeues the pod, and the next pass registers a new job.
-func (c *Controller) recreateEphemeral(
+func (dg *debugger) recreateEphemeral(
 	ctx context.Context, p *pass.Pass, job allocs.Entry,
 ) (failures uint64, requeueAfter time.Duration, err error) {
-	r := c.debugRetries.count(p.Pod.UID, job.Job.ID, job.Allocs[0].ID, false, c.Clock.Now())
-	if left := r.at.Sub(c.Clock.Now()); left > 0 {
-		return uint64(r.failures), left, c.jobs.Stop(ctx, job.Job)
+	r := dg.retries.count(p.Pod.UID, job.Job.ID, job.Allocs[0].ID, false, dg.clock.Now())
+	if left := r.at.Sub(dg.clock.Now()); left > 0 {
+		return uint64(r.failures), left, dg.jobs.Stop(ctx, job.Job)
 	}
-	return uint64(r.failures), 0, c.jobs.Purge(ctx, job)
+	return uint64(r.failures), 0, dg.jobs.Purge(ctx, job)
+}
+
+// awaitImage returns the state of an ephemeral container while the agent prepares its start, and nil afterwards.
+func (dg *debugger) awaitImage(p *pass.Pass, name string) *corev1.ContainerStateWaiting {
+	record := agentapi.ContainerName(p.Alloc.ID, translate.TaskName(name))
+	runs, _ := dg.agents.Runs(p.Alloc.NodeID, []string{record})
+	start := runs[record].NextStart
+	if !p.HasInputs() || start.Ready {
+		return nil
+	}
+	if waiting := pass.Held(start); waiting != nil {
+		return waiting
+	}
+	return &corev1.ContainerStateWaiting{Reason: pass.ReasonCreating}
 }

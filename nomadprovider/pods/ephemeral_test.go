@@ -57,7 +57,7 @@ func withEphemeral(e allocs.Entry, status string, ts *api.TaskState) allocs.Entr
 func (r *fixture) mustSyncAll(pod *corev1.Pod, e allocs.Entry) (*corev1.Pod, time.Duration) {
 	r.t.Helper()
 	p := r.newPass(r.read(pod), e, true)
-	delay := sooner(r.must(r.syncEphemeral(ctx, p)), r.must(r.sync(ctx, p)))
+	delay := sooner(r.must(r.debugger.syncEphemeral(ctx, p)), r.must(r.sync(ctx, p)))
 	return r.read(pod), delay
 }
 
@@ -90,7 +90,7 @@ func TestEphemeralWaitsForItsTarget(t *testing.T) {
 		entry("pending", tasks{"web": {State: "pending"}}),
 		entry("running", tasks{"web": crashed(1, 1, epoch, epoch)}),
 	} {
-		r.must(r.syncEphemeral(ctx, r.newPass(pod, e, true)))
+		r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, e, true)))
 		r.wantRequests()
 	}
 	r.mustSyncAll(pod, entry("running", tasks{"web": crashed(1, 1, epoch, epoch)}))
@@ -106,14 +106,14 @@ func TestEphemeralIsRegisteredOnce(t *testing.T) {
 		uid := &corev1.ObjectFieldSelector{FieldPath: "metadata.uid"}
 		ec.Env = []corev1.EnvVar{{Name: "UID", ValueFrom: &corev1.EnvVarSource{FieldRef: uid}}}
 	})
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
 	r.wantRequests("GET job/"+jobID, "PUT jobs "+debugJob+" enforce=true@0")
 	if got, _ := r.jobs.Get(debugUID); got.Ephemeral["dbg"].Job.ID != debugJob {
 		t.Errorf("the job is not in the cache: %+v", got)
 	}
 	// A new process, before the event of the job.
 	r.restart()
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
 	r.wantRequests("GET job/"+jobID, "PUT jobs "+debugJob+" enforce=true@0")
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "", nil))
 	if w := r.ephemeralState(pod).Waiting; w == nil || w.Reason != "ContainerCreating" {
@@ -135,7 +135,7 @@ func TestEphemeralIsRegisteredOnce(t *testing.T) {
 	}
 	r.restart()
 	r.cachePod(pod)
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
 	for _, what := range r.nomad.take() {
 		if strings.HasPrefix(what, "PUT jobs") {
 			t.Errorf("the container runs again: %s", what)
@@ -165,7 +165,7 @@ func TestEphemeralVariable(t *testing.T) {
 		t.Errorf("%+v", w)
 	}
 	r.wantEvent("Warning Failed Error: secret")
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, e, true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, e, true)))
 	r.wantNoWarning() // once
 	r.wantRequests("GET job/"+jobID, "GET job/"+jobID)
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s", Namespace: "ns"},
@@ -174,7 +174,7 @@ func TestEphemeralVariable(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitForSecret(true)
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, e, true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, e, true)))
 	r.wantRequests("GET job/"+jobID, "PUT var/nomad/jobs/"+debugJob, "PUT jobs "+debugJob+" enforce=true@0")
 }
 
@@ -200,7 +200,7 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 				r.nomad.answer("PUT jobs", c.status, c.body)
 			}
 			p := r.newPass(pod, webRunning(), true)
-			_, err := r.syncEphemeral(ctx, p)
+			_, err := r.debugger.syncEphemeral(ctx, p)
 			if (err == nil) != (c.reason != "") {
 				t.Errorf("%v", err)
 			}
@@ -217,7 +217,7 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 				r.wantNoWarning()
 				r.nomad.resetAnswers()
 				r.nomad.take()
-				r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+				r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
 				r.wantRequests("GET job/"+jobID, register)
 				return
 			}
@@ -226,7 +226,7 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 			}
 			r.wantEvent("Warning " + c.reason)
 			r.nomad.take()
-			r.must(r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
+			r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)))
 			r.wantRequests()
 			r.wantNoWarning()
 		})
@@ -248,7 +248,7 @@ func TestEphemeralIsTriedAgain(t *testing.T) {
 	// The Variable of another container is kept.
 	r.nomad.vars[translate.VariablePath(debugJob)] = nil
 	r.nomad.vars[translate.VariablePath(debugJob+"-2")] = nil
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, withEphemeral(webRunning(), "failed", failed), true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, withEphemeral(webRunning(), "failed", failed), true)))
 	r.wantRequests("GET vars", "DELETE var/"+translate.VariablePath(debugJob), "DELETE job/"+debugJob+" purge")
 }
 
@@ -272,7 +272,7 @@ func TestEphemeralIsLost(t *testing.T) {
 	pod := r.createWithEphemeral(nil)
 	pod, _ = r.mustSyncAll(pod, withEphemeral(webRunning(), "running", running(0, epoch)))
 	r.nomad.jobs[debugJob] = true
-	if _, err := r.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)); err == nil {
+	if _, err := r.debugger.syncEphemeral(ctx, r.newPass(pod, webRunning(), true)); err == nil {
 		t.Error("reported as lost, although the job exists")
 	}
 	delete(r.nomad.jobs, debugJob)
@@ -327,9 +327,9 @@ func TestEphemeralOfAFailedPod(t *testing.T) {
 	}
 	pod = r.read(pod)
 	r.nomad.take()
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, withEphemeral(webRunning(), "running", running(0, epoch)), true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, withEphemeral(webRunning(), "running", running(0, epoch)), true)))
 	r.wantRequests("DELETE job/" + debugJob)
-	r.must(r.syncEphemeral(ctx, r.newPass(pod, withEphemeral(webRunning(), "complete", ended(143, epoch, epoch)), true)))
+	r.must(r.debugger.syncEphemeral(ctx, r.newPass(pod, withEphemeral(webRunning(), "complete", ended(143, epoch, epoch)), true)))
 	if end := r.ephemeralState(pod).Terminated; end == nil || end.ExitCode != 143 {
 		t.Errorf("%+v", end)
 	}
@@ -340,7 +340,7 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 	pod := r.createWithEphemeral(func(p *corev1.Pod, _ *corev1.EphemeralContainer) { deleting(5)(p) })
 	e := withEphemeral(webRunning(), "running", running(0, epoch))
 	step := func(e allocs.Entry) time.Duration {
-		delay := r.must(r.syncEphemeral(ctx, r.newPass(r.read(pod), e, true)))
+		delay := r.must(r.debugger.syncEphemeral(ctx, r.newPass(r.read(pod), e, true)))
 		return sooner(delay, r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))))
 	}
 	if left := step(e); left != 5*time.Second+agentOvertime {

@@ -73,7 +73,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		if p.Alloc != nil {
 			c.status.Reach(uid, status.PodPlaced)
 		}
-		out.add(c.syncEphemeral(ctx, p))
+		out.add(c.debugger.syncEphemeral(ctx, p))
 		out.add(0, c.resizer.releaseUnusedGrowth(ctx, p))
 	}
 	out.add(c.act(ctx, p, v, claimsErr))

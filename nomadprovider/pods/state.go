@@ -35,7 +35,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.deliverer.forget(uid)
 	c.placer.forget(uid)
 	c.stopper.forget(uid)
-	c.debugRetries.Forget(uid)
+	c.debugger.forget(uid)
 	c.starter.forget(uid)
 	c.resizer.forget(uid)
 	c.sent.Forget(uid)

@@ -104,4 +104,9 @@ func addSteps(c *Controller) {
 	c.resizer = &resizer{
 		fleet: c.Fleet, cluster: c.Cluster, jobs: c.jobs, queue: c.queue, marks: c.marks, deliverer: c.deliverer,
 	}
+	c.debugger = &debugger{
+		clock: c.Clock, recorder: c.Recorder, cluster: c.Cluster, jobs: c.jobs, status: c.status,
+		observer: c.observer, agents: c.agents, writer: c.writer, deliverer: c.deliverer, placer: c.placer,
+		stopper: c.stopper,
+	}
 }
