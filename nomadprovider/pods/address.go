@@ -3,8 +3,6 @@ package pods
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -53,25 +51,4 @@ func (sr *starter) admitAddress(ctx context.Context, p *pass.Pass, job *api.Job)
 		sr.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
 	}
 	return false, errors.Join(err, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, pending))
-}
-
-// routeAddress brings the address of a VM to its allocation, once that has the reservation.
-func (c *Controller) routeAddress(ctx context.Context, p *pass.Pass) error {
-	address := p.Admitted.Address
-	if !address.IsValid() || p.Alloc == nil || p.Alloc.ClientTerminalStatus() || !c.deliverer.watch(p.Pod) {
-		return nil
-	}
-	pv := c.objects.Volume(p.Pod, podaddress.Claim(p.Pod))
-	switch holder, _ := c.Ledger.Get(p.Pod.UID); {
-	case pv == nil || holder.Allocation != p.Alloc.ID:
-		return nil
-	case vmaddress.Of(pv).Address == address:
-		return podaddress.Route(ctx, c.Kube, pv, address, vmaddress.User{
-			Client: p.Alloc.NodeID, Allocation: p.Alloc.ID, Created: time.Unix(0, p.Alloc.CreateTime).Unix(),
-		})
-	case !p.AnyStarted():
-		return c.placer.withdraw(ctx, p, pass.Because("AddressChanged", "The VM's root volume has another address now"))
-	}
-	return fmt.Errorf("the VM is unreachable, because PersistentVolume %s no longer has its address %s: delete the pod",
-		pv.Name, address)
 }

@@ -50,7 +50,7 @@ func TestFilesGrowAboveTheLimit(t *testing.T) {
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "large", MountPath: "/large"})
 	r.waitForObjects(pod)
 	r.runs["web-a1"] = history(stillRuns)
-	r.must(r.sync(ctx, r.newPass(pod, entry("running", tasks{"web": running(0, epoch)}), true)))
+	r.must(r.runner.sync(ctx, r.newPass(pod, entry("running", tasks{"web": running(0, epoch)}), true)))
 	r.wantEvent("Warning FailedMount spec.volumes[large]: the pod exceeds the limit of 32 MiB")
 	if got := r.sentFiles(); got != "a1 key="+strings.Repeat("x", 40<<10) {
 		t.Errorf("sent %d bytes of files, want only the small volume", len(got))

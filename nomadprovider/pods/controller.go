@@ -134,6 +134,7 @@ type Controller struct {
 	starter   *starter
 	resizer   *resizer
 	debugger  *debugger
+	runner    *runner
 	// end of steps
 }
 

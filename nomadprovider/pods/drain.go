@@ -24,7 +24,7 @@ const (
 )
 
 // drain evicts a pod if its client is being drained.
-func (c *Controller) drain(ctx context.Context, p *pass.Pass) (retryAfter time.Duration) {
+func (rn *runner) drain(ctx context.Context, p *pass.Pass) (retryAfter time.Duration) {
 	if p.Alloc == nil || p.Alloc.ClientTerminalStatus() {
 		return 0
 	}
@@ -34,16 +34,16 @@ func (c *Controller) drain(ctx context.Context, p *pass.Pass) (retryAfter time.D
 		return 0
 	}
 	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "Job" {
-		c.once.Event(pod, podevents.Client, corev1.EventTypeNormal, reasonDrainBlocked, fmt.Sprintf(
+		rn.once.Event(pod, podevents.Client, corev1.EventTypeNormal, reasonDrainBlocked, fmt.Sprintf(
 			"The drain of Nomad client %s waits for the pod to finish, at most until its deadline", client.Name))
 		return 0
 	}
-	switch err := c.AsNode.Evict(ctx, pod); {
+	switch err := rn.asNode.Evict(ctx, pod); {
 	case err == nil:
-		c.once.Event(pod, podevents.Client, corev1.EventTypeNormal, pass.ReasonDrained,
+		rn.once.Event(pod, podevents.Client, corev1.EventTypeNormal, pass.ReasonDrained,
 			"Evicted: Nomad client "+client.Name+" is being drained")
 	case !apierrors.IsNotFound(err):
-		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDrainBlocked,
+		rn.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDrainBlocked,
 			fmt.Sprintf("The drain of Nomad client %s cannot evict the pod: %s", client.Name, refusal(err)))
 		return evictionRetry
 	}

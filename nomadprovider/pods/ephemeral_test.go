@@ -57,7 +57,7 @@ func withEphemeral(e allocs.Entry, status string, ts *api.TaskState) allocs.Entr
 func (r *fixture) mustSyncAll(pod *corev1.Pod, e allocs.Entry) (*corev1.Pod, time.Duration) {
 	r.t.Helper()
 	p := r.newPass(r.read(pod), e, true)
-	delay := sooner(r.must(r.debugger.syncEphemeral(ctx, p)), r.must(r.sync(ctx, p)))
+	delay := sooner(r.must(r.debugger.syncEphemeral(ctx, p)), r.must(r.runner.sync(ctx, p)))
 	return r.read(pod), delay
 }
 
@@ -204,7 +204,7 @@ func TestEphemeralThatCannotRun(t *testing.T) {
 			if (err == nil) != (c.reason != "") {
 				t.Errorf("%v", err)
 			}
-			r.must(r.sync(ctx, p))
+			r.must(r.runner.sync(ctx, p))
 			pod = r.read(pod)
 			if pod.Status.Phase != corev1.PodRunning {
 				t.Errorf("phase %s", pod.Status.Phase)

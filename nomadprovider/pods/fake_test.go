@@ -589,7 +589,7 @@ func (r *fixture) mustSync(pod *corev1.Pod, e allocs.Entry) time.Duration {
 	if p.FailedToStart() {
 		return r.must(r.starter.recreateJob(r.t.Context(), p))
 	}
-	return r.must(r.sync(r.t.Context(), p))
+	return r.must(r.runner.sync(r.t.Context(), p))
 }
 
 // addJob adds a job to the cache, as its event does.

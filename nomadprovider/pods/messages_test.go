@@ -216,7 +216,7 @@ func TestVMEndUnread(t *testing.T) {
 	end := entry("pending", tasks{"web": crashed(1, 1, epoch, epoch.Add(second))})
 	r.setRun(epoch, epoch.Add(second), "", time.Time{})
 	r.clock.Step(2 * second)
-	if _, err := r.sync(t.Context(), r.newPass(r.read(pod), end, true)); err == nil ||
+	if _, err := r.runner.sync(t.Context(), r.newPass(r.read(pod), end, true)); err == nil ||
 		!strings.Contains(err.Error(), `termination message of container "web"`) {
 		t.Errorf("%v", err)
 	}
@@ -225,7 +225,7 @@ func TestVMEndUnread(t *testing.T) {
 	}
 	r.wantEvent("Warning FailedSync read the termination message")
 	r.clock.Step(pass.AgentTimeout)
-	_, _ = r.sync(t.Context(), r.newPass(r.read(pod), end, true)) // the error stays
+	_, _ = r.runner.sync(t.Context(), r.newPass(r.read(pod), end, true)) // the error stays
 	if got := r.read(pod).Status.ContainerStatuses[0].State.Terminated; got == nil || got.ExitCode != 1 {
 		t.Errorf("state %+v", got)
 	}

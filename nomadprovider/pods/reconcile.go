@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,11 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // reconcile takes the next step for a pod. If requeueAfter is not 0, the pod needs another pass after that time.
@@ -103,13 +100,13 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 	case pass.Fail:
 		return 0, c.status.Fail(ctx, p, v.Why)
 	}
-	if waits, retryAfter, err := c.awaitClaims(ctx, p, claimsErr); waits {
+	if waits, retryAfter, err := c.runner.awaitClaims(ctx, p, claimsErr); waits {
 		return retryAfter, err
 	}
 	if v.Step == pass.Recreate {
 		return c.starter.recreateJob(ctx, p)
 	}
-	return c.run(ctx, p)
+	return c.runner.run(ctx, p)
 }
 
 // outcome collects the results of steps that run even if an earlier one has failed.
@@ -123,82 +120,6 @@ func (o *outcome) add(requeueAfter time.Duration, err error) {
 	if err != nil {
 		o.err = errors.Join(o.err, err)
 	}
-}
-
-// awaitClaims reports whether a pod with a job must wait for the reservation of its claims, or needs another job for it.
-func (c *Controller) awaitClaims(
-	ctx context.Context, p *pass.Pass, claimsErr error,
-) (waits bool, retryAfter time.Duration, err error) {
-	next, err := c.claims.Sync(ctx, forClaims(p))
-	switch next {
-	case podclaims.Proceed:
-		return false, 0, nil
-	case podclaims.Withdraw:
-		err = c.placer.withdraw(ctx, p, pass.Because("ClaimsChanged", "Other pods have taken or released the pod's claims"))
-	case podclaims.Later:
-		retryAfter = filesRetry
-	}
-	c.status.RecordSyncError(p.Pod, cmp.Or(err, claimsErr))
-	return true, retryAfter, err
-}
-
-// run reconciles a pod whose job goes on.
-func (c *Controller) run(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	retryDrain := c.drain(ctx, p)
-	if !p.Seen.Reported && !p.Alloc.ClientTerminalStatus() {
-		c.queue.backlog.keep(p.Pod.UID)
-		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
-	}
-	requeueAfter, err := c.sync(ctx, p)
-	return sooner(requeueAfter, retryDrain), errors.Join(err, c.placer.withdrawIfRoom(ctx, p))
-}
-
-// sync brings a pod up to date. It runs all steps even if one fails, and writes the status last, so that no error can
-// hide the state of the containers.
-func (c *Controller) sync(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	c.status.RecordPlacement(p)
-	var out outcome
-	out.add(c.placer.evaluateAgain(ctx, p))
-	out.add(c.resizer.syncSize(ctx, p))
-	out.add(0, c.routeAddress(ctx, p))
-	out.add(c.deliverer.syncProjection(ctx, p))
-	out.add(c.deliverer.reportDone(ctx, p))
-	out.add(c.repeatInit(ctx, p))
-	out.add(c.restartReplaced(ctx, p))
-	out.add(0, c.observer.readOutputs(ctx, p))
-
-	_, delay, exitPending := p.StatusView()
-	out.add(exitPending, nil)
-	facts := p.Facts()
-	facts.Unplaced = p.Entry.Unplaced
-	status := translate.Status(p.Pod, p.Alloc, facts)
-	left, expired := p.ActiveDeadline(&status)
-	if expired != p.Marks.Expired {
-		c.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Expired = expired })
-	}
-	out.add(left, nil)
-	out.add(c.deliverer.sendDeadline(ctx, p, &status), nil)
-	if (expired || translate.Finished(p.Pod, &status)) && !p.Entry.Job.Stopped && len(live(p.Entry)) > 0 {
-		// Either the main containers have ended, or activeDeadlineSeconds has expired. Stop all remaining containers,
-		// including sidecars and containers that wait to start.
-		out.add(c.stopper.endContainers(ctx, p, podview.GracePeriod(p.Pod)))
-	}
-	c.status.RecordSyncError(p.Pod, out.err)
-
-	// Set a final phase only after all allocations have ended, so that no container is still running.
-	over := len(liveAll(p.Entry)) == 0 && exitPending == 0
-	if over && p.Alloc != nil {
-		status = translate.FinalStatus(p.Pod, status, facts)
-	}
-	switch delay = max(delay, c.status.FirstDelay(p), p.ImageDelay(), c.resizer.growthDelay(p)); {
-	case over && expired:
-		return 0, c.status.Fail(ctx, p, pass.DeadlineExceeded)
-	case delay > 0:
-		out.add(delay, nil)
-	default:
-		out.add(0, c.status.Patch(ctx, p, status))
-	}
-	return out.requeueAfter, out.err
 }
 
 // stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,

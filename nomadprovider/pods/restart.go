@@ -14,7 +14,7 @@ import (
 // The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
 // finished, the controller asks Nomad.
 
-// repeatRequest is the latest request of [Controller.repeatInit].
+// repeatRequest is the latest request of [runner.repeatInit].
 type repeatRequest struct {
 	at time.Time
 	// after is the Docker ID of the first init container's last run.
@@ -22,7 +22,7 @@ type repeatRequest struct {
 }
 
 // repeatInit makes Nomad run the init containers again in a new sandbox.
-func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+func (rn *runner) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
 	state, first := p.Repeat()
 	if state == podview.RepeatNone || !p.Client.Connected {
 		return 0, nil
@@ -31,35 +31,35 @@ func (c *Controller) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter
 	if state == podview.RepeatFinished {
 		pause = time.Minute // Nomad's report can be late, and a second request would block the tasks for good
 	}
-	if last := c.repeats.Get(p.Pod.UID); last.after == first.Run.ID && p.Now.Sub(last.at) < pause {
+	if last := rn.repeats.Get(p.Pod.UID); last.after == first.Run.ID && p.Now.Sub(last.at) < pause {
 		return last.at.Add(pause).Sub(p.Now), nil
 	}
 	if state == podview.RepeatFinished {
-		err = c.jobs.RestartAll(ctx, p.Alloc)
+		err = rn.jobs.RestartAll(ctx, p.Alloc)
 	}
 	for _, k := range p.Containers {
 		if state == podview.RepeatPending && k.HoldsBack(first) {
-			err = errors.Join(err, c.jobs.RestartTask(ctx, k))
+			err = errors.Join(err, rn.jobs.RestartTask(ctx, k))
 		}
 	}
 	if err == nil {
-		c.repeats.Swap(p.Pod.UID, repeatRequest{c.Clock.Now(), first.Run.ID})
+		rn.repeats.Swap(p.Pod.UID, repeatRequest{rn.clock.Now(), first.Run.ID})
 	}
 	return pause, err
 }
 
 // restartReplaced sends the stop signal through Nomad to the containers for which the agent asks.
-func (c *Controller) restartReplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+func (rn *runner) restartReplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	for _, k := range p.Containers {
-		sent := c.replaced.Get(p.Pod.UID)
+		sent := rn.replaced.Get(p.Pod.UID)
 		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
 			continue
 		}
-		if err := c.jobs.RestartTask(ctx, k); err != nil {
+		if err := rn.jobs.RestartTask(ctx, k); err != nil {
 			return 0, err
 		}
-		c.replaced.Swap(p.Pod.UID, perpod.With(sent, k.Task, k.Run.ID))
-		c.queue.Add(p.Pod.UID) // the states of the others are old by now
+		rn.replaced.Swap(p.Pod.UID, perpod.With(sent, k.Task, k.Run.ID))
+		rn.queue.Add(p.Pod.UID) // the states of the others are old by now
 		break
 	}
 	return 0, nil

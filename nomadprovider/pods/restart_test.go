@@ -26,7 +26,7 @@ func TestRepeatInit(t *testing.T) {
 	after := func(d time.Duration, want ...string) {
 		t.Helper()
 		r.clock.Step(d)
-		r.must(r.repeatInit(ctx, r.newPass(pod, entry("running", states), true)))
+		r.must(r.runner.repeatInit(ctx, r.newPass(pod, entry("running", states), true)))
 		r.wantRequests(want...)
 	}
 	after(0, restart)

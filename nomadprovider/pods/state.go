@@ -8,11 +8,9 @@ import (
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	repeats   perpod.Map[repeatRequest]     // restart.go
-	replaced  perpod.Map[map[string]string] // restart.go: by task, the Docker ID that Nomad was asked to stop
-	lostJobs  perpod.Map[lostJob]           // lostjob.go
-	silences  perpod.Map[silence]           // silent.go
-	deletions perpod.Map[deletion]          // delete.go
+	lostJobs  perpod.Map[lostJob]  // lostjob.go
+	silences  perpod.Map[silence]  // silent.go
+	deletions perpod.Map[deletion] // delete.go
 }
 
 // forget deletes everything that the controller knows of a pod, unless the pod still holds claims.
@@ -24,7 +22,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.claims.Forget(uid)
 	c.probes.forget(uid)
 	for _, step := range []interface{ Forget(types.UID) }{
-		&c.placer.evaluations, &c.repeats, &c.replaced, &c.resizer.growths, &c.observer.admissions, &c.deliverer.annotated,
+		&c.placer.evaluations, &c.runner.repeats, &c.runner.replaced, &c.resizer.growths, &c.observer.admissions, &c.deliverer.annotated,
 		&c.placer.avoided, &c.deliverer.projections, &c.deliverer.files,
 		&c.stopper.endings, &c.deletions,
 		&c.starter.invalidJobs, &c.lostJobs, &c.silences,
@@ -38,6 +36,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.debugger.forget(uid)
 	c.starter.forget(uid)
 	c.resizer.forget(uid)
+	c.runner.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

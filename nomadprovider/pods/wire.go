@@ -109,4 +109,9 @@ func addSteps(c *Controller) {
 		observer: c.observer, agents: c.agents, writer: c.writer, deliverer: c.deliverer, placer: c.placer,
 		stopper: c.stopper,
 	}
+	c.runner = &runner{
+		clock: c.Clock, ledger: c.Ledger, kube: c.Kube, asNode: c.AsNode, jobs: c.jobs, status: c.status,
+		queue: c.queue, marks: c.marks, observer: c.observer, claims: c.claims, objects: c.objects, once: c.once,
+		deliverer: c.deliverer, placer: c.placer, stopper: c.stopper, resizer: c.resizer,
+	}
 }
