@@ -135,6 +135,7 @@ type Controller struct {
 	resizer   *resizer
 	debugger  *debugger
 	runner    *runner
+	ender     *ender
 	// end of steps
 }
 

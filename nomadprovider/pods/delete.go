@@ -2,70 +2,15 @@ package pods
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-// terminate stops the containers of a pod that is being deleted. When they have exited, it reports the final status and
-// removes the pod.
-func (c *Controller) terminate(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	if !p.Registered {
-		return 0, c.removePod(ctx, p, p.Pod.Status)
-	}
-	if p.Alloc == nil {
-		if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
-			return 0, err
-		}
-		return c.terminateUnplaced(ctx, p)
-	}
-	requeueAfter, err := c.stopper.endContainers(ctx, p, podview.GracePeriod(p.Pod))
-	_ = c.observer.readOutputs(ctx, p) // a missing message must not delay the deletion
-	facts := p.Facts()
-	status := translate.Status(p.Pod, p.Alloc, facts)
-	if err == nil && len(liveAll(p.Entry)) == 0 || c.stopper.endOverdue(ctx, p) {
-		return 0, c.removePod(ctx, p, translate.FinalStatus(p.Pod, status, facts))
-	}
-	if _, delay, _ := p.StatusView(); delay > 0 {
-		return sooner(requeueAfter, delay), err
-	}
-	return requeueAfter, errors.Join(err, c.status.Patch(ctx, p, status))
-}
-
-// terminateUnplaced removes a terminating pod that Nomad has not placed. The cache can lag behind Nomad. So
-// terminateUnplaced first asks Nomad directly, and keeps the pod if its job has an allocation.
-func (c *Controller) terminateUnplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
-	switch placed, err := c.jobs.MayHaveAllocation(ctx, p.Entry.Job); {
-	case err != nil:
-		return 0, err
-	case placed:
-		return time.Second, nil
-	}
-	return 0, c.removePod(ctx, p, p.Pod.Status)
-}
-
-// removePod reports the last status and removes the pod from the API server. That status always has a terminal phase,
-// because the Job controller may wait for one (pkg/kubelet/status/status_manager.go, TerminatePod).
-func (c *Controller) removePod(ctx context.Context, p *pass.Pass, last corev1.PodStatus) error {
-	pod := p.Pod
-	if last.Phase != corev1.PodSucceeded && last.Phase != corev1.PodFailed {
-		last = translate.FinalStatus(pod, last, p.Facts())
-	}
-	if err := c.status.Patch(ctx, p, last); err != nil {
-		return err
-	}
-	if !c.claims.Mounts.Unmounted(pod.UID, p.Entry) {
-		return nil
-	}
-	return c.status.DeletePod(ctx, pod, new(int64(0)))
-}
 
 // deletion is what [Controller.cleanUp] needs to know of a pod whose deletion the watch has reported.
 type deletion struct {

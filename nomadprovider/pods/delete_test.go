@@ -48,19 +48,19 @@ func TestGracefulDelete(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(deleting(30))
 	e := entry("running", tasks{"web": running(0, epoch)})
-	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(pod, e, true)))
 	r.wantAgentCalls("stop a1 by 30s")
 	if r.removed() || r.read(pod).Status.Phase != corev1.PodRunning {
 		t.Error("the pod was removed while it runs")
 	}
 	e.Allocs[0] = newAlloc("a1", "running", tasks{"web": crashed(143, 1, epoch, epoch)})
-	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests("DELETE job/" + jobID)
 	e.Job.Stopped = true
-	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests()
 	e.Allocs[0] = newAlloc("a1", "complete", tasks{"web": ended(143, epoch, epoch)})
-	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	all := strings.Join(r.patches(), "\n")
 	if !strings.Contains(all, `"phase":"Failed"`) || !strings.Contains(all, `"exitCode":143`) {
 		t.Errorf("the end is not reported: %s", all)
@@ -75,21 +75,21 @@ func TestDeleteWithLessTime(t *testing.T) {
 	pod := r.pod(deleting(5))
 	e := entry("running", tasks{"web": running(0, epoch), "done": ended(0, epoch, epoch)})
 	e.Job.Stopped = true // Nomad would wait for the 30 seconds of the spec
-	if left := r.must(r.terminate(ctx, r.newPass(pod, e, true))); left != 5*time.Second {
+	if left := r.must(r.ender.terminate(ctx, r.newPass(pod, e, true))); left != 5*time.Second {
 		t.Errorf("requeue after %s", left)
 	}
 	r.clock.Step(4900 * time.Millisecond)
-	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests()
 	r.clock.Step(100 * time.Millisecond)
-	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests("PUT client/allocation/a1/signal web SIGKILL")
 }
 
 func TestDeleteOfWhatNeverRan(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(deleting(30))
-	r.must(r.terminate(ctx, r.newPass(pod, entry("", nil), false)))
+	r.must(r.ender.terminate(ctx, r.newPass(pod, entry("", nil), false)))
 	r.wantRequests()
 	if !r.removed() {
 		t.Error("a pod without a job is not removed")
@@ -98,7 +98,7 @@ func TestDeleteOfWhatNeverRan(t *testing.T) {
 	pod = r.pod(deleting(30))
 	e := entry("", nil)
 	e.Allocs = nil
-	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(pod, e, true)))
 	r.wantRequests("DELETE job/"+jobID, "GET job/"+jobID+"/allocations")
 	if !r.removed() {
 		t.Error("a pod without an allocation is not removed")
@@ -107,7 +107,7 @@ func TestDeleteOfWhatNeverRan(t *testing.T) {
 	r = newFixture(t)
 	pod = r.pod(deleting(30))
 	r.nomad.answer("GET job/"+jobID+"/allocations", http.StatusOK, `[{"ID":"a1"}]`)
-	if delay := r.must(r.terminate(ctx, r.newPass(pod, e, true))); delay == 0 || r.removed() {
+	if delay := r.must(r.ender.terminate(ctx, r.newPass(pod, e, true))); delay == 0 || r.removed() {
 		t.Errorf("requeue after %s, removed %v", delay, r.removed())
 	}
 }
@@ -116,11 +116,11 @@ func TestDeleteTrouble(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(deleting(30))
 	r.nomad.answer("DELETE job/"+jobID, http.StatusInternalServerError, "No cluster leader")
-	if _, err := r.terminate(ctx, r.newPass(pod, entry("running", nil), true)); err == nil || r.removed() {
+	if _, err := r.ender.terminate(ctx, r.newPass(pod, entry("running", nil), true)); err == nil || r.removed() {
 		t.Errorf("%v", err)
 	}
 	r.nomad.answer("DELETE job/"+jobID, http.StatusNotFound, "job not found")
-	r.must(r.terminate(ctx, r.newPass(pod, entry("complete", tasks{"web": ended(0, epoch, epoch)}), true)))
+	r.must(r.ender.terminate(ctx, r.newPass(pod, entry("complete", tasks{"web": ended(0, epoch, epoch)}), true)))
 	if !r.removed() {
 		t.Error("the pod was not removed")
 	}

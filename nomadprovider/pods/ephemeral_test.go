@@ -341,7 +341,7 @@ func TestDeleteOfADebuggedPod(t *testing.T) {
 	e := withEphemeral(webRunning(), "running", running(0, epoch))
 	step := func(e allocs.Entry) time.Duration {
 		delay := r.must(r.debugger.syncEphemeral(ctx, r.newPass(r.read(pod), e, true)))
-		return sooner(delay, r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))))
+		return sooner(delay, r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true))))
 	}
 	if left := step(e); left != 5*time.Second+agentOvertime {
 		t.Errorf("requeue after %s", left)

@@ -34,11 +34,11 @@ func (r *fixture) endPass(pod *corev1.Pod, e allocs.Entry) (requeueAfter time.Du
 	var err error
 	p := r.newPass(r.read(pod), e, true)
 	if d := p.Disruption(); d.Reason != "" {
-		requeueAfter, err = r.disrupt(ctx, p, d)
+		requeueAfter, err = r.ender.disrupt(ctx, p, d)
 	} else if p.Unconfirmed() {
-		requeueAfter, err = r.awaitClient(ctx, p)
+		requeueAfter, err = r.ender.awaitClient(ctx, p)
 	} else {
-		requeueAfter, err = r.terminate(ctx, p)
+		requeueAfter, err = r.ender.terminate(ctx, p)
 	}
 	if err != nil && !errors.Is(err, r.agentError) {
 		r.t.Fatal(err)
@@ -99,7 +99,7 @@ func TestSecondDeletionOnlyShortens(t *testing.T) {
 		{0, []string{"stop a1 by 167h0m1s"}},
 	} {
 		pod.DeletionGracePeriodSeconds = &step.grace
-		r.must(r.terminate(ctx, r.newPass(pod, e, true)))
+		r.must(r.ender.terminate(ctx, r.newPass(pod, e, true)))
 		r.wantAgentCalls(step.want...)
 	}
 	r.wantRequests()

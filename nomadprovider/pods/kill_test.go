@@ -44,7 +44,7 @@ func TestAgentEndsContainers(t *testing.T) {
 			alive := tasks{"one": running(0, epoch), "two": running(0, epoch), "web": running(0, epoch)}
 			e := entry("running", alive)
 			for range 2 {
-				if delay := r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))); delay != 30*time.Second+agentOvertime {
+				if delay := r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true))); delay != 30*time.Second+agentOvertime {
 					t.Errorf("requeue after %s", delay)
 				}
 			}
@@ -52,10 +52,10 @@ func TestAgentEndsContainers(t *testing.T) {
 			r.wantAgentCalls("stop a1 by 30s")
 			r.AgentConnected("client") // after a restart, the agent does not know the deadline
 			alive["web"], alive["two"] = crashed(0, 1, epoch, epoch), crashed(0, 1, epoch, epoch)
-			r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+			r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 			alive["one"] = crashed(0, 1, epoch, epoch)
 			r.nomad.take()
-			r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+			r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 			r.wantRequests("DELETE job/" + jobID)
 		})
 	}
@@ -66,12 +66,12 @@ func TestKilledAtDeadline(t *testing.T) {
 	r := newFixture(t)
 	pod := r.pod(combine(preStop, deleting(30)))
 	e := entry("running", tasks{"web": running(0, epoch)})
-	r.must(r.terminate(ctx, r.newPass(pod, e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(pod, e, true)))
 	r.clock.Step(30*time.Second + agentOvertime)
-	r.clock.Step(r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true))))
+	r.clock.Step(r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true))))
 	r.wantRequests("DELETE job/" + jobID)
 	e.Job.Stopped = true
-	r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+	r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 	r.wantRequests("PUT client/allocation/a1/signal web SIGKILL")
 }
 
@@ -88,7 +88,7 @@ func TestWaitingVMIsKilled(t *testing.T) {
 		run.Start("1", 0, epoch)
 		run.Sleeper = sleeper
 		r.runs["web-a1"] = run
-		r.must(r.terminate(ctx, r.newPass(r.read(pod), entry("running", states), true)))
+		r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), entry("running", states), true)))
 		if killed := slices.Contains(r.sent, "cut web-a1"); killed != (sleeper != "") {
 			t.Errorf("sleeper %q: killed %v", sleeper, killed)
 		}
@@ -148,12 +148,12 @@ func TestStoppedWithoutAgent(t *testing.T) {
 	r := newFixture(t)
 	r.agentError = errors.New("unreachable")
 	pod, e := r.pod(combine(preStop, deleting(30))), entry("running", tasks{"web": running(0, epoch)})
-	if _, err := r.terminate(ctx, r.newPass(pod, e, true)); err == nil {
+	if _, err := r.ender.terminate(ctx, r.newPass(pod, e, true)); err == nil {
 		t.Error("no error, although the agent is unreachable")
 	}
 	r.wantRequests()
 	r.clock.Step(agentPatience)
-	if left := r.must(r.terminate(ctx, r.newPass(pod, e, true))); left != 30*time.Second {
+	if left := r.must(r.ender.terminate(ctx, r.newPass(pod, e, true))); left != 30*time.Second {
 		t.Errorf("the containers are killed after %s", left)
 	}
 	r.wantRequests("DELETE job/" + jobID)

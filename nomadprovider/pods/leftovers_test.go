@@ -49,7 +49,7 @@ func TestRemovalAfterAnOutdatedReport(t *testing.T) {
 		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 		r.runs["web-a1"] = history(code)
 		for _, want := range []bool{false, false, code == 0} {
-			r.must(r.terminate(ctx, r.newPass(r.read(pod), e, true)))
+			r.must(r.ender.terminate(ctx, r.newPass(r.read(pod), e, true)))
 			if r.removed() != want {
 				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
 			}
@@ -67,7 +67,7 @@ func TestEvictedPodWithoutLastReport(t *testing.T) {
 		e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 		r.runs["web-a1"] = history(code)
 		for _, want := range []bool{false, false, code == 0} {
-			r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(pass.ReasonClientLost, "lost")))
+			r.must(r.ender.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(pass.ReasonClientLost, "lost")))
 			if r.removed() != want {
 				t.Errorf("code %d, after %s: want a removal: %t", code, r.clock.Since(epoch), want)
 			}

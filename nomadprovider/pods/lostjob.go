@@ -35,56 +35,56 @@ type lostJob struct {
 }
 
 // endLost takes the next step to end a pod with a [pass.LostAllocation]. p has no allocation.
-func (c *Controller) endLost(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+func (en *ender) endLost(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	message := fmt.Sprintf("Nomad no longer has allocation %s of job %s: it was purged, or Nomad lost its state",
-		translate.AllocID(&p.Pod.Status), translate.JobID(c.Cluster, p.Pod.UID))
+		translate.AllocID(&p.Pod.Status), translate.JobID(en.cluster, p.Pod.UID))
 	if p.Registered && !p.Entry.Job.Stopped { // Nomad would place a second copy
-		if err := c.jobs.ConfirmLostAllocation(ctx, p); err != nil {
+		if err := en.jobs.ConfirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
-		if err := c.jobs.Stop(ctx, p.Entry.Job); err != nil {
+		if err := en.jobs.Stop(ctx, p.Entry.Job); err != nil {
 			return 0, err
 		}
 	}
 	var clients []string
-	if _, knowsClients := c.Fleet.Client(""); knowsClients && p.Driver != translate.DriverMock {
-		if clients = c.observer.clientsOfLost(p.Pod); len(clients) == 0 {
-			return c.awaitLost(ctx, p, "", message)
+	if _, knowsClients := en.fleet.Client(""); knowsClients && p.Driver != translate.DriverMock {
+		if clients = en.observer.clientsOfLost(p.Pod); len(clients) == 0 {
+			return en.awaitLost(ctx, p, "", message)
 		}
 	}
-	clients = slices.DeleteFunc(slices.Clone(clients), c.Fleet.Purged)
+	clients = slices.DeleteFunc(slices.Clone(clients), en.fleet.Purged)
 	for _, client := range clients {
-		if !c.Fleet.AgentConnected(client) {
-			return c.awaitLost(ctx, p, client, message)
+		if !en.fleet.AgentConnected(client) {
+			return en.awaitLost(ctx, p, client, message)
 		}
 	}
 	if p.Pod.Status.Reason != pass.ReasonLost {
-		if err := c.jobs.ConfirmLostAllocation(ctx, p); err != nil {
+		if err := en.jobs.ConfirmLostAllocation(ctx, p); err != nil {
 			return 0, err
 		}
 	}
-	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
-	if err := c.jobs.StopEphemeral(ctx, p.Entry); err != nil { // their jobs are left, and only Nomad stops those
+	en.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
+	if err := en.jobs.StopEphemeral(ctx, p.Entry); err != nil { // their jobs are left, and only Nomad stops those
 		return 0, err
 	}
 	for _, client := range clients {
-		if ended, err := c.stopLost(ctx, p, client, message); !ended {
+		if ended, err := en.stopLost(ctx, p, client, message); !ended {
 			return lostRetry, err
 		}
 	}
 	if p.Pod.DeletionTimestamp != nil {
-		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
+		return 0, en.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
 	}
-	return 0, c.status.Fail(ctx, p, pass.Because(pass.ReasonLost, message))
+	return 0, en.status.Fail(ctx, p, pass.Because(pass.ReasonLost, message))
 }
 
 // stopLost makes the agent of a client stop the containers of a pod, and reports whether they have ended.
-func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message string) (ended bool, err error) {
-	runs := c.observer.runsOfLost(p.Pod, client)
+func (en *ender) stopLost(ctx context.Context, p *pass.Pass, client, message string) (ended bool, err error) {
+	runs := en.observer.runsOfLost(p.Pod, client)
 	if len(runs) == 0 {
 		return true, nil
 	}
-	if err := c.status.Patch(ctx, p, translate.DisruptedStatus(p.Pod, pass.ReasonLost, message, p.Now)); err != nil {
+	if err := en.status.Patch(ctx, p, translate.DisruptedStatus(p.Pod, pass.ReasonLost, message, p.Now)); err != nil {
 		return false, err
 	}
 	for name, allocation := range allocationsOf(p.Pod) {
@@ -92,41 +92,41 @@ func (c *Controller) stopLost(ctx context.Context, p *pass.Pass, client, message
 			continue
 		}
 		to := agents.Pod{Client: client, Allocation: allocation}
-		if err := c.stopper.askAgent(ctx, p.Pod.UID, to, podview.GracePeriod(p.Pod)); err != nil {
+		if err := en.stopper.askAgent(ctx, p.Pod.UID, to, podview.GracePeriod(p.Pod)); err != nil {
 			return false, fmt.Errorf("stop allocation %s: %w", to.Allocation, err)
 		}
 	}
-	l := c.lostJobs.Update(p.Pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.Now) })
+	l := en.lostJobs.Update(p.Pod.UID, func(l *lostJob) { l.blocked = cmp.Or(l.blocked, p.Now) })
 	// The report of a start may be on its way.
 	return p.Now.Sub(l.blocked) >= lostRetry && !(podview.Activity{Runs: runs, Current: true}).MayRun(), nil
 }
 
 // awaitLost reports that nobody can confirm the end of a pod's containers. id is empty if their client is unknown.
-func (c *Controller) awaitLost(ctx context.Context, p *pass.Pass, id, message string) (time.Duration, error) {
-	client, _ := c.Fleet.Client(id)
+func (en *ender) awaitLost(ctx context.Context, p *pass.Pass, id, message string) (time.Duration, error) {
+	client, _ := en.fleet.Client(id)
 	switch {
 	case client.ID == "" && pass.DeletedByForce(p.Pod): // the operator has followed the next message
-		return 0, c.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
+		return 0, en.removePod(ctx, p, translate.FailedStatus(p.Pod, nil, pass.ReasonLost, message, p.Facts()))
 	case client.ID == "":
 		message += fmt.Sprintf(". Nomad does not have its client either, where it may still run. If that machine is off "+
 			"for good, run: kubectl delete pod --force -n %s %s", p.Pod.Namespace, p.Pod.Name)
-	case !client.Eligible && c.Fleet.LacksAgent(id):
+	case !client.Eligible && en.fleet.LacksAgent(id):
 		message += fmt.Sprintf(". Client %s has no agent that could confirm its end. To start the agent, run: "+
 			"nomad node eligibility -enable %s", client.Name, id)
 	default:
 		message += fmt.Sprintf(". It may still run until the agent on client %s answers. If that machine is off for "+
 			"good, run: %s", client.Name, fleet.DeclareGone(client.ID))
 	}
-	c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
-	if err := c.status.Patch(ctx, p, translate.DisconnectedStatus(p.Pod, p.Now)); err != nil {
+	en.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, pass.ReasonLost, message)
+	if err := en.status.Patch(ctx, p, translate.DisconnectedStatus(p.Pod, p.Now)); err != nil {
 		return 0, err
 	}
 	if !fleet.Unreachable(client) { // for the pod, it is the same
-		l := c.lostJobs.Update(p.Pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.Now) })
+		l := en.lostJobs.Update(p.Pod.UID, func(l *lostJob) { l.silent = cmp.Or(l.silent, p.Now) })
 		client.Status, client.StatusSince = api.NodeStatusDown, l.silent
 	}
-	if _, due := c.evictionDue(p, client); due {
-		return lostRetry, c.status.DeletePod(ctx, p.Pod, nil)
+	if _, due := en.evictionDue(p, client); due {
+		return lostRetry, en.status.DeletePod(ctx, p.Pod, nil)
 	}
 	return lostRetry, nil
 }

@@ -63,7 +63,7 @@ func TestMissedEndOfPodEvictedForDisk(t *testing.T) {
 			pod, e := r.pod(deleting(30)), entry("pending", tasks{"web": crashed(255, 1, epoch, epoch)})
 			e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 			for range 3 {
-				r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(reason, "why")))
+				r.must(r.ender.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(reason, "why")))
 				r.clock.Step(time.Minute)
 			}
 			if !r.removed() {
@@ -97,7 +97,7 @@ func TestDisruptedPodStaysBetweenTwoRuns(t *testing.T) {
 	e.Job.Stopped, e.Allocs[0].DesiredStatus = true, api.AllocDesiredStatusStop
 	for _, codes := range [][]int32{{stillRuns}, {stillRuns}, {137}} {
 		r.runs["web-a1"] = history(codes...)
-		r.must(r.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(pass.ReasonDrained, "drained")))
+		r.must(r.ender.disrupt(ctx, r.newPass(r.read(pod), e, true), pass.Because(pass.ReasonDrained, "drained")))
 		r.clock.Step(time.Minute)
 	}
 	blocked := slices.ContainsFunc(r.sent, func(s string) bool {

@@ -68,7 +68,7 @@ func TestPodStaysUntilUnmounted(t *testing.T) {
 	r := newFixture(t)
 	pod, e := r.nfsPod(api.AllocClientStatusComplete)
 	gone := func() bool {
-		r.must(0, r.removePod(ctx, r.newPass(pod, e, true), pod.Status))
+		r.must(0, r.ender.removePod(ctx, r.newPass(pod, e, true), pod.Status))
 		_, err := r.kube.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 		return apierrors.IsNotFound(err)
 	}

@@ -31,7 +31,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 		return 0, nil
 	}
 	if err := c.stopper.killStrays(ctx, uid, entry); err != nil {
-		return strayRetry, c.awaitStrays(ctx, pod, entry, err)
+		return strayRetry, c.ender.awaitStrays(ctx, pod, entry, err)
 	}
 	retryClaims, claimsErr := c.claims.Keep(ctx, uid, pod, entry)
 	out := outcome{retryClaims, claimsErr}
@@ -84,15 +84,15 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 		c.queue.waitForClients(p.Pod.UID)
 		return 0, nil
 	case pass.EndLost:
-		return c.endLost(ctx, p)
+		return c.ender.endLost(ctx, p)
 	case pass.Disrupt:
-		return c.disrupt(ctx, p, v.Why)
+		return c.ender.disrupt(ctx, p, v.Why)
 	case pass.AwaitClient:
-		return c.awaitClient(ctx, p)
+		return c.ender.awaitClient(ctx, p)
 	case pass.Terminate:
-		return c.terminate(ctx, p)
+		return c.ender.terminate(ctx, p)
 	case pass.StopFinished:
-		return 0, c.stopFinished(ctx, p)
+		return 0, c.ender.stopFinished(ctx, p)
 	case pass.Start:
 		return c.starter.start(ctx, p)
 	case pass.Withdraw:
@@ -120,25 +120,6 @@ func (o *outcome) add(requeueAfter time.Duration, err error) {
 	if err != nil {
 		o.err = errors.Join(o.err, err)
 	}
-}
-
-// stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,
-// because a purge deletes the logs.
-func (c *Controller) stopFinished(ctx context.Context, p *pass.Pass) error {
-	c.objects.Release(p.Pod.UID)
-	if !p.Registered {
-		return nil
-	}
-	if len(liveAll(p.Entry)) == 0 {
-		// An nfs volume in the pod's own spec has no reservation that asks for this.
-		c.claims.Mounts.Unmounted(p.Pod.UID, p.Entry)
-		if p.Containers.HeldAddress() != "" { // the agent cannot see that Nomad has ended the allocation
-			if err := c.agents.BlockStarts(ctx, p.AgentPod()); err != nil { // AgentConnected requeues the pod
-				c.Log.Debug("releasing a pod's address failed", "allocation", p.Alloc.ID, "error", err)
-			}
-		}
-	}
-	return c.jobs.Stop(ctx, p.Entry.Job)
 }
 
 // sooner returns the shorter of two requeue delays. It ignores a delay of 0, which means "do not requeue".

@@ -192,7 +192,7 @@ func TestReplaced(t *testing.T) {
 	e.Allocs = append(e.Allocs, newAlloc("a2", "running", nil))
 	step := func() {
 		p := r.newPass(r.read(pod), e, true)
-		r.must(r.disrupt(ctx, p, p.Disruption()))
+		r.must(r.ender.disrupt(ctx, p, p.Disruption()))
 	}
 	step()
 	r.wantRequests("DELETE job/" + jobID)
@@ -305,14 +305,14 @@ func TestFinishedPodsJobIsStoppedOnce(t *testing.T) {
 	r.wantRequests()
 	e := r.addJob("u", "ns/p")
 	e.Allocs = []*api.Allocation{newAlloc("a1", "running", nil)}
-	r.must(0, r.stopFinished(ctx, r.newPass(pod, e, true)))
+	r.must(0, r.ender.stopFinished(ctx, r.newPass(pod, e, true)))
 	r.wantRequests("DELETE job/" + jobID)
 	e.Job.Stopped = true
-	r.must(0, r.stopFinished(ctx, r.newPass(pod, e, true)))
+	r.must(0, r.ender.stopFinished(ctx, r.newPass(pod, e, true)))
 	r.wantRequests()
 	// Nomad before 1.7.7 runs the job of an allocation that has ended again.
 	e.Job.Stopped, e.Allocs[0].ClientStatus = false, "complete"
-	r.must(0, r.stopFinished(ctx, r.newPass(pod, e, true)))
+	r.must(0, r.ender.stopFinished(ctx, r.newPass(pod, e, true)))
 	r.wantRequests("DELETE job/" + jobID)
 }
 

@@ -128,7 +128,7 @@ func TestStatusFromRecord(t *testing.T) {
 			for range 2 {
 				p := r.newPass(r.read(pod), e, true)
 				if d := p.Disruption(); d.Reason != "" {
-					r.must(r.disrupt(t.Context(), p, d))
+					r.must(r.ender.disrupt(t.Context(), p, d))
 					break
 				}
 				r.mustSync(pod, e)

@@ -8,7 +8,6 @@ import (
 
 // steps has the memory of each step. Only the named file writes it. Others may read it, or make the step start over.
 type steps struct {
-	lostJobs  perpod.Map[lostJob]  // lostjob.go
 	silences  perpod.Map[silence]  // silent.go
 	deletions perpod.Map[deletion] // delete.go
 }
@@ -25,7 +24,7 @@ func (c *Controller) forget(uid types.UID) {
 		&c.placer.evaluations, &c.runner.repeats, &c.runner.replaced, &c.resizer.growths, &c.observer.admissions, &c.deliverer.annotated,
 		&c.placer.avoided, &c.deliverer.projections, &c.deliverer.files,
 		&c.stopper.endings, &c.deletions,
-		&c.starter.invalidJobs, &c.lostJobs, &c.silences,
+		&c.starter.invalidJobs, &c.ender.lostJobs, &c.silences,
 	} {
 		step.Forget(uid)
 	}
@@ -37,6 +36,7 @@ func (c *Controller) forget(uid types.UID) {
 	c.starter.forget(uid)
 	c.resizer.forget(uid)
 	c.runner.forget(uid)
+	c.ender.forget(uid)
 	c.sent.Forget(uid)
 	c.once.Forget(uid)
 	c.objects.Release(uid)

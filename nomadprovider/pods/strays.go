@@ -50,11 +50,11 @@ func (sp *stopper) killStrays(ctx context.Context, uid types.UID, entry allocs.E
 }
 
 // awaitStrays reports why [stopper.killStrays] has failed, and takes the pod out of its Services. pod can be nil.
-func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry allocs.Entry, why error) error {
+func (en *ender) awaitStrays(ctx context.Context, pod *corev1.Pod, entry allocs.Entry, why error) error {
 	if pod == nil {
 		return why
 	}
-	c.status.RecordSyncError(pod, why)
+	en.status.RecordSyncError(pod, why)
 	status := pod.Status.DeepCopy()
 	i := slices.IndexFunc(status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
@@ -64,7 +64,7 @@ func (c *Controller) awaitStrays(ctx context.Context, pod *corev1.Pod, entry all
 	}
 	status.Conditions[i] = corev1.PodCondition{
 		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: pass.ReasonFailedSync, Message: why.Error(),
-		LastTransitionTime: metav1.NewTime(c.Clock.Now()), ObservedGeneration: pod.Generation,
+		LastTransitionTime: metav1.NewTime(en.clock.Now()), ObservedGeneration: pod.Generation,
 	}
-	return c.status.Patch(ctx, c.observer.observe(pod, entry, true), *status)
+	return en.status.Patch(ctx, en.observer.observe(pod, entry, true), *status)
 }

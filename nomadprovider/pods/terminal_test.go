@@ -18,11 +18,11 @@ import (
 func TestPodLeavesWithTerminalPhase(t *testing.T) {
 	reconcile := func(r *fixture, pod *corev1.Pod) { r.mustReconcile(pod) }
 	terminate := func(e allocs.Entry) func(*fixture, *corev1.Pod) {
-		return func(r *fixture, pod *corev1.Pod) { r.must(r.terminate(ctx, r.newPass(pod, e, true))) }
+		return func(r *fixture, pod *corev1.Pod) { r.must(r.ender.terminate(ctx, r.newPass(pod, e, true))) }
 	}
 	disrupt := func(reason, status string) func(*fixture, *corev1.Pod) {
 		return func(r *fixture, pod *corev1.Pod) {
-			r.must(r.disrupt(ctx, r.newPass(pod, entry(status, nil), true), pass.Because(reason, "why")))
+			r.must(r.ender.disrupt(ctx, r.newPass(pod, entry(status, nil), true), pass.Because(reason, "why")))
 		}
 	}
 	withInit := func(p *corev1.Pod) { p.Spec.InitContainers = []corev1.Container{{Name: "init", Image: "img"}} }

@@ -23,34 +23,34 @@ const (
 
 // awaitClient reconciles a pod whose client is unreachable. The pod is not ready, so that Services send it no traffic.
 // If it is deleted, it stays Terminating, and its job keeps running until the agent can stop the containers.
-func (c *Controller) awaitClient(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+func (en *ender) awaitClient(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	pod := p.Pod
-	c.sent.Update(pod.UID, p.Alloc.ID, forgetStop)
+	en.sent.Update(pod.UID, p.Alloc.ID, forgetStop)
 	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
 	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
-		c.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
+		en.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
 			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
 			p.Alloc.NodeName, fleet.DeclareGone(p.Alloc.NodeID)))
 	}
-	if err := c.status.Patch(ctx, p, translate.DisconnectedStatus(pod, c.Clock.Now())); err != nil {
+	if err := en.status.Patch(ctx, p, translate.DisconnectedStatus(pod, en.clock.Now())); err != nil {
 		return 0, err
 	}
-	return c.evictWhenDue(ctx, p)
+	return en.evictWhenDue(ctx, p)
 }
 
 // evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
-func (c *Controller) evictWhenDue(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+func (en *ender) evictWhenDue(ctx context.Context, p *pass.Pass) (time.Duration, error) {
 	client := p.Client.ClientInfo
-	if wait, due := c.evictionDue(p, client); !due {
+	if wait, due := en.evictionDue(p, client); !due {
 		return wait, nil
 	}
-	return c.disrupt(ctx, p, pass.Because(pass.ReasonClientLost, fmt.Sprintf(
+	return en.disrupt(ctx, p, pass.Because(pass.ReasonClientLost, fmt.Sprintf(
 		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
 		client.Name, fleet.DeclareGone(client.ID))))
 }
 
 // evictionDue reports whether a pod must leave its client now, or else when to ask again.
-func (c *Controller) evictionDue(p *pass.Pass, client nomadclients.ClientInfo) (wait time.Duration, due bool) {
+func (en *ender) evictionDue(p *pass.Pass, client nomadclients.ClientInfo) (wait time.Duration, due bool) {
 	if p.Profile.VirtualNode != "" {
 		return 0, false // Kubernetes does that for the Node of a single client
 	}
@@ -58,12 +58,12 @@ func (c *Controller) evictionDue(p *pass.Pass, client nomadclients.ClientInfo) (
 	if forever || p.Pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {
 		return 0, false // a change of the pod or the client requeues the pod
 	}
-	if left := client.StatusSince.Add(limit).Sub(c.Clock.Now()); left > 0 {
+	if left := client.StatusSince.Add(limit).Sub(en.clock.Now()); left > 0 {
 		return left, false
 	}
-	wait, paused := c.Fleet.MayEvict(client, &p.Profile)
+	wait, paused := en.fleet.MayEvict(client, &p.Profile)
 	if paused {
-		c.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
+		en.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
 			"The pod is not evicted, because Nomad or most of its clients are unreachable")
 	}
 	return wait, wait <= 0

@@ -51,7 +51,7 @@ func testLostWhileRunning(t *testing.T, status string) {
 		e.Allocs[0].DesiredDescription = "alloc is lost since its node is down"
 		p := r.newPass(r.read(pod), r.observer.withConfirmedEnds(e), true)
 		p.Lost = true
-		wait := r.must(r.disrupt(ctx, p, p.Disruption()))
+		wait := r.must(r.ender.disrupt(ctx, p, p.Disruption()))
 		if s := r.read(pod).Status; s.Phase != phase || s.Reason != pass.ReasonAllocLost {
 			t.Errorf("%s: got phase %s and reason %q, want %s and %s", when, s.Phase, s.Reason, phase, pass.ReasonAllocLost)
 		}

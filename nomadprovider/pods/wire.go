@@ -114,4 +114,9 @@ func addSteps(c *Controller) {
 		queue: c.queue, marks: c.marks, observer: c.observer, claims: c.claims, objects: c.objects, once: c.once,
 		deliverer: c.deliverer, placer: c.placer, stopper: c.stopper, resizer: c.resizer,
 	}
+	c.ender = &ender{
+		fleet: c.Fleet, clock: c.Clock, log: c.Log, recorder: c.Recorder, cluster: c.Cluster, jobs: c.jobs,
+		status: c.status, marks: c.marks, observer: c.observer, agents: c.agents, sent: c.sent, claims: c.claims,
+		objects: c.objects, once: c.once, stopper: c.stopper,
+	}
 }
