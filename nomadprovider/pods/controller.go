@@ -31,6 +31,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/metrics"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
@@ -102,7 +103,6 @@ type Options struct {
 // Controller reconciles the pods of the virtual nodes.
 type Controller struct {
 	Options
-	steps
 
 	// The steps share these.
 	pods     *podCache
@@ -123,9 +123,6 @@ type Controller struct {
 	// synced is true after the caches are complete.
 	synced atomic.Bool
 
-	mu    sync.Mutex
-	guard orphanGuard
-
 	// The steps. Each uses only those above it.
 	observer  *observer
 	deliverer *deliverer
@@ -136,12 +133,8 @@ type Controller struct {
 	debugger  *debugger
 	runner    *runner
 	ender     *ender
-	// end of steps
+	cleaner   *cleanup.Cleaner
 }
-
-// passTimeout limits one reconcile pass for a pod. Without it, a pass would block its worker when Nomad stops
-// answering, until the kernel closes the connection.
-const passTimeout = time.Minute
 
 // cleanUpTimeout limits a pass for a deleted pod. Its requests are small, and the next pass may reach another server.
 const cleanUpTimeout = 15 * time.Second
@@ -193,7 +186,7 @@ func (c *Controller) Run(ctx context.Context) {
 		wg.Go(func() { c.Room.Run(ctx, c.placer) })
 	}
 	wg.Go(func() { c.loadLedger(ctx) })
-	wg.Go(func() { c.watchLeftovers(ctx) })
+	wg.Go(func() { c.cleaner.WatchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
 	warner := &traps.Warner{
 		Finder: traps.Finder{
@@ -203,7 +196,7 @@ func (c *Controller) Run(ctx context.Context) {
 		Pods: c.pods.informers, Caches: c.Caches, Recorder: c.Recorder, Log: c.Log,
 	}
 	wg.Go(func() { warner.Run(ctx) })
-	if err := c.findLeftoverVariables(ctx); err != nil {
+	if err := c.cleaner.FindLeftoverVariables(ctx); err != nil {
 		c.Log.Warn("listing Variables of deleted pods failed", "error", err)
 	}
 	for range c.Workers {
@@ -218,7 +211,7 @@ func (c *Controller) work(ctx context.Context) {
 		if quit {
 			return
 		}
-		passCtx, cancel := context.WithTimeout(ctx, passTimeout)
+		passCtx, cancel := context.WithTimeout(ctx, pass.Timeout)
 		requeueAfter, err := c.reconcile(passCtx, uid)
 		cancel()
 		c.queue.backlog.passed(uid)

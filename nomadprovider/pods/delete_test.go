@@ -265,18 +265,18 @@ func TestManyOrphansAreLeftAlone(t *testing.T) {
 			if c.guarded {
 				want = 10 * time.Minute
 			}
-			if got := r.guardOrphans(); got != want {
+			if got := r.cleaner.GuardOrphans(); got != want {
 				t.Errorf("kept for %s, want %s", got, want)
 			}
 			if !c.guarded {
 				return
 			}
 			r.clock.Step(9 * time.Minute)
-			if got := r.guardOrphans(); got != time.Minute {
+			if got := r.cleaner.GuardOrphans(); got != time.Minute {
 				t.Errorf("after nine minutes, kept for %s", got)
 			}
 			r.clock.Step(time.Minute)
-			if got := r.guardOrphans(); got != 0 {
+			if got := r.cleaner.GuardOrphans(); got != 0 {
 				t.Errorf("after ten minutes, kept for %s", got)
 			}
 		})

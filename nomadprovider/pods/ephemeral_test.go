@@ -414,7 +414,7 @@ func TestOrphanedEphemeralJob(t *testing.T) {
 func TestSweepFindsVariablesOfEphemeralJobs(t *testing.T) {
 	r := newFixture(t)
 	r.nomad.vars[translate.VariablePath(debugJob)] = nil
-	if err := r.findLeftoverVariables(ctx); err != nil {
+	if err := r.cleaner.FindLeftoverVariables(ctx); err != nil {
 		t.Fatal(err)
 	}
 	r.nomad.take()

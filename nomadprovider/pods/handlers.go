@@ -76,7 +76,7 @@ func (c *Controller) recordImageChanges(old, pod *corev1.Pod) {
 func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
-		c.markDeleted(x)
+		c.cleaner.MarkDeleted(x, c.pods.profile(x).Namespace, c.observer.driver(x))
 		c.enqueueWithPolicies(x.UID)
 	case cache.DeletedFinalStateUnknown:
 		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
@@ -21,11 +22,11 @@ func TestPurgeAfterAnOutdatedReport(t *testing.T) {
 	r.nomad.answer("GET jobs", http.StatusOK, `[{"ID": "`+jobID+`", "Stop": true}]`)
 	r.nomad.answer("GET job/"+jobID+"/allocations", http.StatusOK, `[{"ID": "a1", "NodeID": "client",
 		"ClientStatus": "pending", "DesiredStatus": "stop", "TaskStates": {"web": {"State": "pending"}}}]`)
-	r.expectNoJob("u", "default")
+	r.cleaner.ExpectNoJob("u", "default")
 	check := func(when string, want bool) {
 		t.Helper()
-		r.clock.Step(leftoverInterval)
-		r.checkLeftovers(t.Context())
+		r.clock.Step(cleanup.Interval)
+		r.cleaner.CheckLeftovers(t.Context())
 		if got := r.nomad.take(); slices.Contains(got, "DELETE job/"+jobID+" purge") != want {
 			t.Errorf("%s: got the requests %q, want a purge: %t", when, got, want)
 		}

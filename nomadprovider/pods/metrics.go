@@ -12,13 +12,10 @@ func (c *Controller) FollowsNomad() bool { return c.jobs.Err() == nil }
 
 // Collect reports the gauges of pods.
 func (c *Controller) Collect(s metrics.Scrape) {
-	c.mu.Lock()
-	guarding := c.Clock.Since(c.guard.since) < c.OrphanGuard
-	c.mu.Unlock()
 	listed, backlog := c.Progress()
 	s.SetBool(metrics.Synced, listed)
 	s.Set(metrics.Backlog, float64(backlog))
-	s.SetBool(metrics.OrphanGuard, guarding)
+	s.SetBool(metrics.OrphanGuard, c.cleaner.Guarding())
 
 	byVirtualNode := map[string][]*corev1.Pod{}
 	for node := range c.pods.nodes {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
 
@@ -42,10 +43,10 @@ func (r *fixture) followCollection() {
 func (r *fixture) wantCleanUp() {
 	r.t.Helper()
 	r.nomad.take()
-	for range time.Hour / leftoverInterval {
-		r.clock.Step(leftoverInterval)
+	for range time.Hour / cleanup.Interval {
+		r.clock.Step(cleanup.Interval)
 		r.followCollection()
-		r.checkLeftovers(ctx)
+		r.cleaner.CheckLeftovers(ctx)
 		r.must(r.reconcile(ctx, "u"))
 		if slices.Contains(r.nomad.take(), "DELETE job/"+jobID+" purge") {
 			return
@@ -70,7 +71,7 @@ func TestMissedEndOfPodEvictedForDisk(t *testing.T) {
 				t.Fatal("the pod is not removed")
 			}
 			r.must(0, r.pods.informers[0].GetIndexer().Delete(pod))
-			r.markDeleted(pod)
+			r.podDeleted(pod)
 			r.wantCleanUp()
 		})
 	}
@@ -80,10 +81,10 @@ func TestMissedEndOfPodEvictedForDisk(t *testing.T) {
 func TestInterruptedPurgeAfterMissedEnd(t *testing.T) {
 	const purge = "DELETE job/" + jobID + " purge"
 	r := newMissedEnd(t)
-	r.expectNoJob("u", "default")
+	r.cleaner.ExpectNoJob("u", "default")
 	r.nomad.answer(purge, http.StatusInternalServerError, "No cluster leader")
-	r.clock.Step(leftoverInterval)
-	r.checkLeftovers(ctx)
+	r.clock.Step(cleanup.Interval)
+	r.cleaner.CheckLeftovers(ctx)
 	r.nomad.answer(purge, http.StatusOK, "{}")
 	r.wantCleanUp()
 }

@@ -26,7 +26,7 @@ type queue struct {
 }
 
 // newQueue returns the work queue. Urgent pods do not wait behind the others, such as all pods of a new leader. Each
-// namespace leaves a fifth of the workers to the others, because a pass can take up to passTimeout.
+// namespace leaves a fifth of the workers to the others, because a pass can take up to pass.Timeout.
 func newQueue(pods *podCache, jobOf func(types.UID) allocs.Job, clk clock.WithTicker, workers int) *queue {
 	urgent := func(uid types.UID) bool { // somebody waits for the pod to start or to end
 		pod := pods.get(uid)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 )
@@ -25,7 +26,7 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	}
 	entry, registered := c.jobs.Get(uid)
 	if pod != nil || !registered || entry.Job.Stopped {
-		c.notOrphan(uid)
+		c.cleaner.NotOrphan(uid)
 	}
 	if c.awaitsLedger(uid, pod) {
 		return 0, nil
@@ -38,10 +39,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	defer func() { requeueAfter, err = sooner(requeueAfter, out.requeueAfter), errors.Join(err, out.err) }()
 	lost := slices.ContainsFunc(entry.Allocs, podview.Lost)
 	c.stopper.cancelStarts(ctx, entry)
-	c.breakSilence(ctx, uid, pod, entry)
+	c.cleaner.BreakSilence(ctx, uid, pod, entry)
 	entry = c.observer.withConfirmedEnds(entry)
 	if pod == nil {
-		c.placer.releaseSeat(uid)
 		return c.cleanUp(ctx, uid, entry, registered)
 	}
 	if registered {
@@ -107,6 +107,30 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 		return c.starter.recreateJob(ctx, p)
 	}
 	return c.runner.run(ctx, p)
+}
+
+// cleanUp takes the next step for a pod that no longer exists. At the end, it deletes all that is known of the pod,
+// unless the pod still holds claims.
+func (c *Controller) cleanUp(
+	ctx context.Context, uid types.UID, entry allocs.Entry, registered bool,
+) (time.Duration, error) {
+	c.placer.releaseSeat(uid)
+	done, requeueAfter, err := c.cleaner.CleanUp(ctx, uid, entry, registered)
+	if _, held := c.Ledger.Get(uid); done && !held {
+		c.forget(uid)
+	}
+	return requeueAfter, err
+}
+
+func (c *Controller) forget(uid types.UID) {
+	for _, forget := range []func(types.UID){
+		c.deliverer.forget, // first, because it cancels a transfer that would write to others
+		c.observer.forget, c.placer.forget, c.stopper.forget, c.starter.forget, c.resizer.forget, c.debugger.forget,
+		c.runner.forget, c.ender.forget, c.cleaner.Forget, c.status.Forget, c.claims.Forget, c.probes.forget,
+		c.sent.Forget, c.once.Forget, c.objects.Release, c.queue.drop,
+	} {
+		forget(uid)
+	}
 }
 
 // outcome collects the results of steps that run even if an earlier one has failed.

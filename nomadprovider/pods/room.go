@@ -128,3 +128,11 @@ func (pl *placer) keepsRoom(pod *corev1.Pod, entry allocs.Entry, last bool) bool
 	}
 	return pl.room.Handovers.Waits(room.Leaver{Pod: pod, Node: pl.pods.profile(pod), Client: live(entry)[0].NodeID, Last: last}, pl)
 }
+
+// holdRoom is [cleanup.Cleaner.HoldRoom].
+func (pl *placer) holdRoom(pod *corev1.Pod, entry allocs.Entry) time.Duration {
+	if pl.keepsRoom(pod, entry, true) {
+		return holdPoll
+	}
+	return 0
+}

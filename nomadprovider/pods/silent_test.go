@@ -39,14 +39,14 @@ func TestSilentAllocation(t *testing.T) {
 				c.change(r)
 			}
 			if c.deleted {
-				r.markDeleted(pod)
+				r.podDeleted(pod)
 			}
 			if c.missing {
 				pod = nil
 			}
 			entry, _ := r.jobs.Get("u")
 			for range 360 {
-				r.breakSilence(ctx, "u", pod, entry)
+				r.cleaner.BreakSilence(ctx, "u", pod, entry)
 				r.clock.Step(10 * time.Second)
 			}
 			if got := len(r.nomad.collected); got != c.want {

@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
@@ -215,7 +216,7 @@ func (sp *stopper) killForced(
 // its records in a later pass count.
 func (sp *stopper) endOverdue(ctx context.Context, p *pass.Pass) bool {
 	e, left := sp.endings.Get(p.Pod.UID), liveAll(p.Entry)
-	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || sp.clock.Since(e.at) < leftoverInterval || !sp.observer.endMissed(left) {
+	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || sp.clock.Since(e.at) < cleanup.Interval || !sp.observer.endMissed(left) {
 		return false
 	}
 	if e.byAgent || e.blocked {

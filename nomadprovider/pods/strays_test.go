@@ -81,7 +81,7 @@ func TestStrayDelaysRemoval(t *testing.T) {
 func TestStrayOfForceDeletedPod(t *testing.T) {
 	r, pod := newStray(t, new(true), unanswered(), deleting(0))
 	r.must(0, r.pods.informers[0].GetIndexer().Delete(pod))
-	r.markDeleted(pod)
+	r.podDeleted(pod)
 	r.must(r.reconcile(ctx, pod.UID))
 	if !r.killedStray() {
 		t.Errorf("the container is not killed; the agent got %q, and Nomad %q", r.sent, r.nomad.take())

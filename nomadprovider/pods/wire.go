@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
@@ -118,5 +119,13 @@ func addSteps(c *Controller) {
 		fleet: c.Fleet, clock: c.Clock, log: c.Log, recorder: c.Recorder, cluster: c.Cluster, jobs: c.jobs,
 		status: c.status, marks: c.marks, observer: c.observer, agents: c.agents, sent: c.sent, claims: c.claims,
 		objects: c.objects, once: c.once, stopper: c.stopper,
+	}
+	c.cleaner = &cleanup.Cleaner{
+		Cluster: c.Cluster, Namespaces: c.pods.namespaces, OrphanGuard: c.OrphanGuard, Clock: c.Clock, Log: c.Log,
+		Kube: c.Kube, Jobs: c.jobs, Fleet: c.Fleet, Ledger: c.Ledger, Queue: c.queue, Pod: c.pods.get,
+		ReleaseObjects: c.objects.Release, Unmounted: c.claims.Mounts.Unmounted, HoldRoom: c.placer.holdRoom,
+		WithConfirmedEnds: c.observer.withConfirmedEnds, EndMissed: c.observer.endMissed,
+		AgentSawStart: c.observer.agentSawStart, PodRuns: c.agents.PodRuns,
+		EndForced: c.stopper.endForced, KillForced: c.stopper.killForced,
 	}
 }

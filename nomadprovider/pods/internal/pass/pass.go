@@ -18,6 +18,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+// Timeout limits one reconcile pass for a pod. Without it, a pass would block its worker when Nomad stops
+// answering, until the kernel closes the connection.
+const Timeout = time.Minute
+
 // Pass is a snapshot of a pod, its Nomad job and its client. [New] and [Pass.SetRecords] make it.
 type Pass struct {
 	Pod *corev1.Pod

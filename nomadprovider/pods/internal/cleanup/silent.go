@@ -1,4 +1,4 @@
-package pods
+package cleanup
 
 import (
 	"context"
@@ -28,8 +28,8 @@ type silence struct {
 	wait  time.Duration
 }
 
-// breakSilence makes those attempts. pod can be nil.
-func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev1.Pod, entry allocs.Entry) {
+// BreakSilence makes those attempts. pod can be nil.
+func (c *Cleaner) BreakSilence(ctx context.Context, uid types.UID, pod *corev1.Pod, entry allocs.Entry) {
 	if len(entry.Allocs) == 0 || !jobs.Silent(entry.Allocs[0]) {
 		c.silences.Forget(uid)
 		return
@@ -43,20 +43,20 @@ func (c *Controller) breakSilence(ctx context.Context, uid types.UID, pod *corev
 		s.since = now
 	default:
 		s.since, s.wait = now, min(2*s.wait, maxSilence)
-		c.jobs.CollectIfSilent(ctx, entry.Job, a)
+		c.Jobs.CollectIfSilent(ctx, entry.Job, a)
 	}
 	c.silences.Swap(uid, s)
-	c.queue.AddAfter(uid, s.wait-now.Sub(s.since))
+	c.Queue.AddAfter(uid, s.wait-now.Sub(s.since))
 }
 
 // needsRecords reports whether the allocation may have logs or records that must stay. A missing pod must be deleted for
 // certain, because a restore could bring it back.
-func (c *Controller) needsRecords(uid types.UID, pod *corev1.Pod, job allocs.Job, a *api.Allocation) bool {
+func (c *Cleaner) needsRecords(uid types.UID, pod *corev1.Pod, job allocs.Job, a *api.Allocation) bool {
 	switch {
 	case !c.Fleet.AgentConnected(a.NodeID):
 		return true
 	case pod == nil:
-		return !c.guard.leftovers.has(uid) || c.agents.PodRuns(a.NodeID, uid)
+		return !c.leftovers.has(uid) || c.PodRuns(a.NodeID, uid)
 	}
-	return translate.AllocID(&pod.Status) != "" || c.observer.agentSawStart(job, a)
+	return translate.AllocID(&pod.Status) != "" || c.AgentSawStart(job, a)
 }

@@ -1,4 +1,4 @@
-package pods
+package cleanup
 
 import (
 	"context"
@@ -22,7 +22,7 @@ import (
 // restore the data. The configuration option orphanGuard is the length of the wait.
 
 // fewOrphans is the largest number of orphans that the controller may delete without a delay.
-// [Controller.guardOrphans] has the complete rule.
+// [Cleaner.GuardOrphans] has the complete rule.
 const fewOrphans = 3
 
 // orphanGuard records when the controller first saw too many jobs whose pod is missing.
@@ -30,12 +30,10 @@ type orphanGuard struct {
 	since time.Time
 	// orphans are the pods that the controller has waited for since then.
 	orphans map[types.UID]bool
-	// leftovers are the pods whose jobs get no delay.
-	leftovers leftovers
 }
 
 // checkOrphan returns how long a job without a pod must be kept, or 0 if it can be deleted now.
-func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry allocs.Entry) (time.Duration, error) {
+func (c *Cleaner) checkOrphan(ctx context.Context, uid types.UID, entry allocs.Entry) (time.Duration, error) {
 	job := entry.Job
 	for _, e := range entry.Ephemeral {
 		if job.ID == "" {
@@ -54,30 +52,30 @@ func (c *Controller) checkOrphan(ctx context.Context, uid types.UID, entry alloc
 	case err != nil && !apierrors.IsNotFound(err):
 		return 0, fmt.Errorf("read pod %s/%s: %w", namespace, name, err)
 	}
-	if entry.Job.Stopped || c.guard.leftovers.has(uid) {
-		c.expectNoJob(uid, job.Namespace)
+	if entry.Job.Stopped || c.leftovers.has(uid) {
+		c.ExpectNoJob(uid, job.Namespace)
 		return 0, nil
 	}
-	wait := c.guardOrphans()
+	wait := c.GuardOrphans()
 	if wait == 0 {
-		c.expectNoJob(uid, job.Namespace)
+		c.ExpectNoJob(uid, job.Namespace)
 	}
 	return wait, nil
 }
 
-// guardOrphans returns how much longer to keep the jobs that have no pod (orphans). It returns 0 unless the API server
+// GuardOrphans returns how much longer to keep the jobs that have no pod (orphans). It returns 0 unless the API server
 // seems to have lost data. Either of these conditions indicates a loss:
 //   - There are more than [fewOrphans] orphans.
 //   - All jobs are orphans, and there are at least two.
-func (c *Controller) guardOrphans() time.Duration {
+func (c *Cleaner) GuardOrphans() time.Duration {
 	missing, jobs := map[types.UID]bool{}, 0
-	for _, uid := range c.jobs.UIDs() {
-		entry, ok := c.jobs.Get(uid)
+	for _, uid := range c.Jobs.UIDs() {
+		entry, ok := c.Jobs.Get(uid)
 		if !ok || entry.Job.Stopped {
 			continue
 		}
 		jobs++
-		if !c.deletions.Get(uid).deleted && !c.guard.leftovers.has(uid) && c.pods.get(uid) == nil {
+		if !c.deletions.Get(uid).deleted && !c.leftovers.has(uid) && c.Pod(uid) == nil {
 			missing[uid] = true
 		}
 	}
@@ -96,12 +94,19 @@ func (c *Controller) guardOrphans() time.Duration {
 	return max(c.OrphanGuard-now.Sub(c.guard.since), 0)
 }
 
-// notOrphan records that a job has its pod again, or is stopped. When that holds for all jobs that the guard has waited
+// NotOrphan records that a job has its pod again, or is stopped. When that holds for all jobs that the guard has waited
 // for, the next loss starts a new delay.
-func (c *Controller) notOrphan(uid types.UID) {
+func (c *Cleaner) NotOrphan(uid types.UID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if delete(c.guard.orphans, uid); len(c.guard.orphans) == 0 {
 		c.guard.since = time.Time{}
 	}
+}
+
+// Guarding reports whether many orphans are being kept.
+func (c *Cleaner) Guarding() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.Clock.Since(c.guard.since) < c.OrphanGuard
 }
