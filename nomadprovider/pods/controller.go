@@ -11,12 +11,12 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
@@ -90,7 +90,7 @@ type Options struct {
 	Recorder record.EventRecorder
 	Clock    clock.WithTicker
 	Log      hclog.Logger
-	// OrphanGuard is how long to wait before deleting jobs when many jobs have no pod; see orphans.go.
+	// OrphanGuard is how long to wait before deleting jobs when many jobs have no pod.
 	OrphanGuard time.Duration
 	// Workers is the number of pods that are reconciled at the same time. One namespace gets four fifths of them.
 	Workers int
@@ -105,18 +105,17 @@ type Controller struct {
 	Options
 
 	// The steps share these.
-	pods     *podCache
-	queue    *queue
-	jobs     *jobs.Jobs
-	status   *status.Writer
-	marks    *perpod.Map[pass.Marks]
-	agents   podagents.Agents
-	sent     *podagents.Sent     // what the agents have got
-	once     *podevents.Recorder // drops repeated events
-	claims   *podclaims.Keeper
-	objects  *projection.Objects
-	writer   *projection.Writer
-	services corelisters.ServiceLister
+	pods    *podCache
+	queue   *queue
+	jobs    *jobs.Jobs
+	status  *status.Writer
+	marks   *perpod.Map[pass.Marks]
+	agents  podagents.Agents
+	sent    *podagents.Sent     // what the agents have got
+	once    *podevents.Recorder // drops repeated events
+	claims  *podclaims.Keeper
+	objects *projection.Objects
+	writer  *projection.Writer
 
 	probes   *probeMetrics
 	policies *policywarn.Controller
@@ -190,8 +189,8 @@ func (c *Controller) Run(ctx context.Context) {
 	wg.Go(func() { c.policies.Run(ctx) })
 	warner := &traps.Warner{
 		Finder: traps.Finder{
-			Kube: c.Kube, Ours: func(node string) bool { return c.pods.nodes[node] != nil }, HostAccess: c.pods.hostAccess,
-			Config: c.Config,
+			Kube: c.Kube, Ours: func(node string) bool { return c.pods.nodes[node] != nil },
+			HostAccess: c.pods.hostAccess, Config: c.Config,
 		},
 		Pods: c.pods.informers, Caches: c.Caches, Recorder: c.Recorder, Log: c.Log,
 	}
@@ -228,6 +227,23 @@ func (c *Controller) work(ctx context.Context) {
 		}
 		if requeueAfter > 0 {
 			c.queue.AddAfter(uid, requeueAfter)
+		}
+	}
+}
+
+// logProgress logs the progress until the backlog is empty or ctx ends.
+func (c *Controller) logProgress(ctx context.Context) {
+	begin, logged := time.Now(), 0
+	for seconds := 1; timeutil.Sleep(ctx, time.Second); seconds++ {
+		switch listed, left := c.Progress(); {
+		case listed && left == 0:
+			c.Log.Info("caught up", "after", time.Since(begin).Round(time.Second))
+			return
+		case listed && left != logged:
+			c.Log.Info("catching up", "pods_left", left)
+			logged = left
+		case !listed && seconds%10 == 0:
+			c.Log.Info("listing pods and jobs", "pods", c.pods.count(), "jobs", len(c.jobs.UIDs()), "error", c.jobs.Err())
 		}
 	}
 }

@@ -187,7 +187,7 @@ func (dg *debugger) startEphemeral(
 	case created:
 		dg.status.RecordApproximations(p.Pod, id, result.Notes)
 	case jobs.Rejected(err):
-		state = dg.failEphemeral(p.Pod, ec.Name, pass.ReasonJobRejected, fmt.Sprintf("Nomad rejected the container's job: %v", err))
+		state = dg.failEphemeral(p.Pod, ec.Name, pass.ReasonJobRejected, "Nomad rejected the container's job: "+err.Error())
 		return state, dg.jobs.DeleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
 	case err != nil:
 		return state, fmt.Errorf("register job %s: %w", id, err)

@@ -3,12 +3,17 @@ package pods
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sort"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/record"
@@ -18,7 +23,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
@@ -61,8 +69,8 @@ type deliverer struct {
 
 	// encoding limits the bytes of large file lists that exist at the same time.
 	encoding *share.Semaphore
-	// runCtx is the context of [Controller.Run]. It is for work that outlasts a reconcile pass: watching a pod's ConfigMaps, Secrets
-	// and claims, and sending the files of a VM.
+	// runCtx is the context of [Controller.Run]. It is for work that outlasts a pass: watching a pod's
+	// ConfigMaps, Secrets and claims, and sending the files of a VM.
 	runCtx context.Context
 	// transfers are the running transfers of VM files.
 	transfers sync.WaitGroup
@@ -201,4 +209,112 @@ func (dv *deliverer) sendMounts(ctx context.Context, p *pass.Pass, in translate.
 	request := p.Admitted.MountRequest(p.Pod, in)
 	dv.objects.AddMountSecrets(dv.runCtx, p.Pod, request.Volumes)
 	return dv.claims.Mounts.Send(ctx, forClaims(p), p.AgentPod(), request)
+}
+
+// A container gets its image and its environment from the agent; see package inputs. The controller sends them
+// with the pod's files, and keeps them up to date while the container waits for a start.
+
+// admitObjects is [projection.Objects.Admit].
+func (dv *deliverer) admitObjects(pod *corev1.Pod) error { return dv.objects.Admit(dv.runCtx, pod) }
+
+// watch reports whether the objects that a pod refers to are read. Each change of them requeues the pod.
+func (dv *deliverer) watch(pod *corev1.Pod) bool { return dv.objects.Watch(dv.runCtx, pod) }
+
+// inputs collects the data that [translate.Job] needs besides the pod. ready is false until the pod's ConfigMaps,
+// Secrets and claims have been read.
+func (dv *deliverer) inputs(p *pass.Pass) (in translate.Inputs, ready bool, err error) {
+	if !dv.watch(p.Pod) {
+		return in, false, nil
+	}
+	in = translate.Inputs{Cluster: dv.cluster, Node: p.Profile, Layout: p.Layout(), Allocatable: p.Allocatable()}
+	in.NewImages, in.TrustBundles, in.Size = p.FollowsImages(), dv.objects.TrustBundles(p.Pod), p.Resize.Allocated
+	in.ConfigMaps, in.BinaryKeys, in.Secrets = dv.objects.Keys(p.Pod.UID)
+	if in.Claims = dv.objects.Claims(p.Pod); len(in.Claims) > 0 {
+		dv.queue.waitForClients(p.Pod.UID) // call this before HostVolume, so that no client change is missed
+	}
+	for name, claim := range in.Claims {
+		if claim.Volume == nil {
+			continue
+		}
+		if volume, ok := translate.HostVolumeName(claim.Volume); ok {
+			claim.Paths = dv.pods.nodes[p.Pod.Spec.NodeName].HostVolume(volume)
+			in.Claims[name] = claim
+		}
+	}
+	in.Services, err = dv.visibleServices(p.Pod)
+	return in, true, err
+}
+
+// visibleServices returns the Services for which the pod gets environment variables, sorted by name. These are
+// default/kubernetes and the Services in the pod's namespace. enableServiceLinks can turn off the latter
+// (pkg/kubelet/kubelet_pods.go, getServiceEnvVarMap).
+func (dv *deliverer) visibleServices(pod *corev1.Pod) ([]corev1.Service, error) {
+	list, err := dv.services.Services(metav1.NamespaceAll).List(labels.Everything())
+	if err != nil {
+		return nil, fmt.Errorf("list Services: %w", err)
+	}
+	links := pod.Spec.EnableServiceLinks == nil || *pod.Spec.EnableServiceLinks
+	var out []corev1.Service
+	for _, s := range list {
+		if s.Spec.ClusterIP == "" || s.Spec.ClusterIP == corev1.ClusterIPNone {
+			continue
+		}
+		apiServer := s.Namespace == metav1.NamespaceDefault && s.Name == "kubernetes"
+		if apiServer || links && s.Namespace == pod.Namespace {
+			out = append(out, *s)
+		}
+	}
+	sort.Slice(out, func(i, j int) bool { return out[i].Name < out[j].Name })
+	return out, nil
+}
+
+// reportDone tells the agent what only Nomad has seen, so that the right containers start:
+//   - The exit code of a container, if the agent has missed it.
+//   - That the next container need not wait for one that Nomad could not start, or for an init container that has
+//     succeeded without a record.
+func (dv *deliverer) reportDone(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	if p.Alloc == nil || p.Alloc.ClientTerminalStatus() || p.Driver != translate.DriverDocker {
+		return 0, nil
+	}
+	var errs []error
+	once := func(key string, send func() error) {
+		if slices.Contains(dv.sentTo(p).Done, key) {
+			return
+		}
+		err := send()
+		if errs = append(errs, err); err == nil {
+			dv.sent.Update(p.Pod.UID, p.Alloc.ID, func(r *podagents.Record) { r.Done = append(r.Done, key) })
+		}
+	}
+	last := len(pass.ContainersOf(p.Pod)) - 1
+	for i, k := range p.Containers {
+		if exit, known := k.LastExit(); known && k.Run.Last().Code == nil {
+			code := agentapi.ExitCode{Container: k.Name(), ID: k.Run.Last().ID, Code: exit.Code}
+			once(code.ID, func() error { return dv.agents.SetExitCode(ctx, k.Alloc.NodeID, code) })
+		}
+		refused := k.StartFailed() || k.Run.BusyClaim != "" // the agent of the third release only reports the latter
+		if i < last && (k.SucceededUnseen() || !k.Init && translate.BlocksNext(p.Pod, i, p.Driver) && refused) {
+			once(k.Task, func() error { return dv.agents.Done(ctx, k.Alloc.NodeID, k.Name()) })
+		}
+	}
+	return 0, errors.Join(errs...)
+}
+
+// nomad-kubelet sends a pod's deadline (activeDeadlineSeconds) to the agent. The agent can then stop the pod even while
+// nomad-kubelet is down. The deadline cannot be part of the job: users can change it, and the job never changes.
+
+// sendDeadline sends the expiry time of the pod's activeDeadlineSeconds to the agent, unless the agent already has it.
+// It returns the retry delay after a failure, or else 0.
+func (dv *deliverer) sendDeadline(ctx context.Context, p *pass.Pass, s *corev1.PodStatus) (retryAfter time.Duration) {
+	deadline := pass.DeadlineOf(p.Pod, s).UTC()
+	if deadline.IsZero() || filesTarget(p) == "" || deadline.Equal(dv.sentTo(p).Deadline) {
+		return 0
+	}
+	d := podtime.Deadline{Stop: deadline, Kill: deadline.Add(podview.GracePeriod(p.Pod))}
+	if err := dv.agents.SetDeadline(ctx, p.AgentPod(), d); err != nil {
+		dv.log.Debug("sending pod deadline failed, retrying", "pod", p.Pod.UID, "error", err)
+		return filesRetry
+	}
+	dv.sent.Update(p.Pod.UID, p.Alloc.ID, func(r *podagents.Record) { r.Deadline = deadline })
+	return 0
 }

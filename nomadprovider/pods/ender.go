@@ -3,21 +3,25 @@ package pods
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
@@ -184,4 +188,81 @@ func (en *ender) disrupt(ctx context.Context, p *pass.Pass, d pass.Cause) (time.
 		return en.stopper.killAt(ctx, p.Driver, p.Alloc, en.stopper.endBy(p.Pod.UID, evictionGrace).at)
 	}
 	return en.stopper.killAt(ctx, p.Driver, p.Alloc, en.stopper.endBy(p.Pod.UID, podview.GracePeriod(p.Pod)).killAt())
+}
+
+// strayRetry is long, because each attempt holds a worker while Docker hangs.
+const strayRetry = 10 * time.Second
+
+// awaitStrays reports why [stopper.killStrays] has failed, and takes the pod out of its Services. pod can be nil.
+func (en *ender) awaitStrays(ctx context.Context, pod *corev1.Pod, entry allocs.Entry, why error) error {
+	if pod == nil {
+		return why
+	}
+	en.status.RecordSyncError(pod, why)
+	status := pod.Status.DeepCopy()
+	i := slices.IndexFunc(status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+	if i < 0 || len(live(entry)) > 0 { // then the stray is an ephemeral container
+		return nil
+	}
+	status.Conditions[i] = corev1.PodCondition{
+		Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: pass.ReasonFailedSync, Message: why.Error(),
+		LastTransitionTime: metav1.NewTime(en.clock.Now()), ObservedGeneration: pod.Generation,
+	}
+	return en.status.Patch(ctx, en.observer.observe(pod, entry, true), *status)
+}
+
+// The reasons of events for pods on an unreachable client.
+const (
+	reasonDisconnected   = "NomadClientDisconnected"
+	reasonEvictionPaused = "EvictionPaused"
+)
+
+// awaitClient reconciles a pod whose client is unreachable. The pod is not ready, so that Services send it no traffic.
+// If it is deleted, it stays Terminating, and its job keeps running until the agent can stop the containers.
+func (en *ender) awaitClient(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	pod := p.Pod
+	en.sent.Update(pod.UID, p.Alloc.ID, forgetStop)
+	reported := func(c corev1.PodCondition) bool { return c.Reason == reasonDisconnected }
+	if !slices.ContainsFunc(pod.Status.Conditions, reported) {
+		en.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDisconnected, fmt.Sprintf(
+			"Nomad has lost contact with client %s. If the machine is off for good, run: %s",
+			p.Alloc.NodeName, fleet.DeclareGone(p.Alloc.NodeID)))
+	}
+	if err := en.status.Patch(ctx, p, translate.DisconnectedStatus(pod, en.clock.Now())); err != nil {
+		return 0, err
+	}
+	return en.evictWhenDue(ctx, p)
+}
+
+// evictWhenDue deletes a pod when its toleration of an unreachable client has ended.
+func (en *ender) evictWhenDue(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	client := p.Client.ClientInfo
+	if wait, due := en.evictionDue(p, client); !due {
+		return wait, nil
+	}
+	return en.disrupt(ctx, p, pass.Because(pass.ReasonClientLost, fmt.Sprintf(
+		"Nomad client %s is unreachable. The pod stays Terminating until the client returns, or until you run: %s",
+		client.Name, fleet.DeclareGone(client.ID))))
+}
+
+// evictionDue reports whether a pod must leave its client now, or else when to ask again.
+func (en *ender) evictionDue(p *pass.Pass, client nomadclients.ClientInfo) (wait time.Duration, due bool) {
+	if p.Profile.VirtualNode != "" {
+		return 0, false // Kubernetes does that for the Node of a single client
+	}
+	limit, forever := fleet.Toleration(p.Pod)
+	if forever || p.Pod.DeletionTimestamp != nil || !fleet.Unreachable(client) {
+		return 0, false // a change of the pod or the client requeues the pod
+	}
+	if left := client.StatusSince.Add(limit).Sub(en.clock.Now()); left > 0 {
+		return left, false
+	}
+	wait, paused := en.fleet.MayEvict(client, &p.Profile)
+	if paused {
+		en.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonEvictionPaused,
+			"The pod is not evicted, because Nomad or most of its clients are unreachable")
+	}
+	return wait, wait <= 0
 }

@@ -80,7 +80,7 @@ func (c *Controller) podDeleted(x any) {
 		c.enqueueWithPolicies(x.UID)
 	case cache.DeletedFinalStateUnknown:
 		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark
-		// the pod as deleted. The checks in orphans.go then decide when to delete the pod's job.
+		// the pod as deleted. Package cleanup then decides when to delete the pod's job.
 		if pod, ok := x.Obj.(*corev1.Pod); ok {
 			c.enqueueWithPolicies(pod.UID)
 		}

@@ -1,6 +1,9 @@
 package pods
 
 import (
+	"context"
+	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -9,10 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
@@ -132,4 +139,66 @@ func (ob *observer) agentSawStart(job allocs.Job, a *api.Allocation) bool {
 // endMissed reports whether the containers of stopped allocations have ended, although Nomad does not say so.
 func (ob *observer) endMissed(left []*api.Allocation) bool {
 	return len(left) > 0 && !slices.ContainsFunc(left, func(a *api.Allocation) bool { return !ob.activity(a).Ended(a) })
+}
+
+// A pod is admitted once, when it gets its job. The job has the record of that; see package admission.
+
+// jobRecord is the record of the job with a CreateIndex.
+type jobRecord struct {
+	admission.Record
+	job   uint64
+	known bool
+}
+
+// loadRecord reads the record of a job once. That costs a request only for the job of an earlier release.
+func (ob *observer) loadRecord(ctx context.Context, pod *corev1.Pod, job allocs.Job) error {
+	if r := ob.admissions.Get(pod.UID); r.known && r.job == job.CreateIndex {
+		return nil
+	}
+	r, err := admission.Parse(job.Admission)
+	if job.Admission == "" {
+		var stored *api.Job
+		stored, err = ob.jobs.Read(ctx, job.Namespace, job.ID)
+		if err == nil {
+			r = admission.FromJob(pod, new(ob.pods.profile(pod)), stored)
+		}
+	}
+	switch {
+	case err == nil:
+		ob.admissions.Swap(pod.UID, jobRecord{r, job.CreateIndex, true})
+	case !connect.NotFound(err) || pod.DeletionTimestamp == nil && !finished(pod): // nothing is left to keep up
+		return fmt.Errorf("read job %s: %w", job.ID, err)
+	}
+	return nil
+}
+
+// admitted returns what a pod was admitted with, or what it would be admitted with now. The latter also applies to the
+// job of an earlier release before its first pass.
+func (ob *observer) admitted(pod *corev1.Pod, job allocs.Job) admission.Record {
+	last := ob.admissions.Get(pod.UID) // its job may have been purged
+	if last.known && last.job == job.CreateIndex {
+		return last.Record
+	}
+	if r, err := admission.Parse(job.Admission); err == nil {
+		return r
+	}
+	if last.known {
+		pod = last.Pod(pod) // a job that replaces another one keeps its annotations
+	}
+	return admission.New(pod, new(ob.pods.profile(pod)))
+}
+
+// driver returns the Nomad task driver of a pod's containers.
+func (ob *observer) driver(pod *corev1.Pod) string {
+	entry, _ := ob.jobs.Get(pod.UID)
+	return ob.admitted(pod, entry.Job).Driver
+}
+
+// keptAddress returns the address that a VM was admitted with. Without a job, only the pod's status has it.
+func (ob *observer) keptAddress(pod *corev1.Pod) netip.Addr {
+	entry, registered := ob.jobs.Get(pod.UID)
+	if a, _ := netip.ParseAddr(pod.Status.PodIP); !registered && vmaddress.Valid(a) && podaddress.Claim(pod) != "" {
+		return a
+	}
+	return ob.admitted(pod, entry.Job).Address
 }

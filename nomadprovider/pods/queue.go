@@ -69,3 +69,39 @@ func (q *queue) drop(uid types.UID) {
 	q.mu.Unlock()
 	q.Forget(uid)
 }
+
+// backlog has the pods that a new leader has found and not checked yet. It serves only to show the progress.
+type backlog struct {
+	mu sync.Mutex
+	// pods is true for a pod whose current pass does not count.
+	pods map[types.UID]bool
+}
+
+func (b *backlog) fill(uids []types.UID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pods = make(map[types.UID]bool, len(uids))
+	for _, uid := range uids {
+		b.pods[uid] = false
+	}
+}
+
+// keep says that the current pass of a pod lacks an input, such as the agent's report.
+func (b *backlog) keep(uid types.UID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, ok := b.pods[uid]; ok {
+		b.pods[uid] = true
+	}
+}
+
+// passed records the end of a pass.
+func (b *backlog) passed(uid types.UID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.pods[uid] {
+		b.pods[uid] = false
+	} else {
+		delete(b.pods, uid)
+	}
+}

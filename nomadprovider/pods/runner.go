@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/clock"
@@ -63,7 +66,7 @@ func (rn *runner) awaitClaims(
 	case podclaims.Proceed:
 		return false, 0, nil
 	case podclaims.Withdraw:
-		err = rn.placer.withdraw(ctx, p, pass.Because("ClaimsChanged", "Other pods have taken or released the pod's claims"))
+		err = rn.placer.withdraw(ctx, p, pass.Because("ClaimsChanged", "Other pods have taken or released its claims"))
 	case podclaims.Later:
 		retryAfter = filesRetry
 	}
@@ -149,4 +152,103 @@ func (rn *runner) routeAddress(ctx context.Context, p *pass.Pass) error {
 	}
 	return fmt.Errorf("the VM is unreachable, because PersistentVolume %s no longer has its address %s: delete the pod",
 		pv.Name, address)
+}
+
+// The agent restarts containers, but only those whose task Nomad starts again by itself. For a task that counts as
+// finished, the controller asks Nomad.
+
+// repeatRequest is the latest request of [runner.repeatInit].
+type repeatRequest struct {
+	at time.Time
+	// after is the Docker ID of the first init container's last run.
+	after string
+}
+
+// repeatInit makes Nomad run the init containers again in a new sandbox.
+func (rn *runner) repeatInit(ctx context.Context, p *pass.Pass) (requeueAfter time.Duration, err error) {
+	state, first := p.Repeat()
+	if state == podview.RepeatNone || !p.Client.Connected {
+		return 0, nil
+	}
+	pause := 2 * jobs.RestartPatience
+	if state == podview.RepeatFinished {
+		pause = time.Minute // Nomad's report can be late, and a second request would block the tasks for good
+	}
+	if last := rn.repeats.Get(p.Pod.UID); last.after == first.Run.ID && p.Now.Sub(last.at) < pause {
+		return last.at.Add(pause).Sub(p.Now), nil
+	}
+	if state == podview.RepeatFinished {
+		err = rn.jobs.RestartAll(ctx, p.Alloc)
+	}
+	for _, k := range p.Containers {
+		if state == podview.RepeatPending && k.HoldsBack(first) {
+			err = errors.Join(err, rn.jobs.RestartTask(ctx, k))
+		}
+	}
+	if err == nil {
+		rn.repeats.Swap(p.Pod.UID, repeatRequest{rn.clock.Now(), first.Run.ID})
+	}
+	return pause, err
+}
+
+// restartReplaced sends the stop signal through Nomad to the containers for which the agent asks.
+func (rn *runner) restartReplaced(ctx context.Context, p *pass.Pass) (time.Duration, error) {
+	for _, k := range p.Containers {
+		sent := rn.replaced.Get(p.Pod.UID)
+		if k.State != podview.Running || !k.Run.AwaitsRestart || sent[k.Task] == k.Run.ID {
+			continue
+		}
+		if err := rn.jobs.RestartTask(ctx, k); err != nil {
+			return 0, err
+		}
+		rn.replaced.Swap(p.Pod.UID, perpod.With(sent, k.Task, k.Run.ID))
+		rn.queue.Add(p.Pod.UID) // the states of the others are old by now
+		break
+	}
+	return 0, nil
+}
+
+// Nomad does not migrate the allocations of pods (see translate.Job). It stops them only at the deadline of the drain.
+// Until then, the controller evicts the pods as `kubectl drain` does.
+
+const (
+	reasonDrainBlocked = "DrainBlocked"
+	// evictionRetry is the delay after a refused eviction.
+	evictionRetry = 2 * time.Second
+)
+
+// drain evicts a pod if its client is being drained.
+func (rn *runner) drain(ctx context.Context, p *pass.Pass) (retryAfter time.Duration) {
+	if p.Alloc == nil || p.Alloc.ClientTerminalStatus() {
+		return 0
+	}
+	pod := p.Pod
+	client := &p.Client
+	if !client.Draining {
+		return 0
+	}
+	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "Job" {
+		rn.once.Event(pod, podevents.Client, corev1.EventTypeNormal, reasonDrainBlocked, fmt.Sprintf(
+			"The drain of Nomad client %s waits for the pod to finish, at most until its deadline", client.Name))
+		return 0
+	}
+	switch err := rn.asNode.Evict(ctx, pod); {
+	case err == nil:
+		rn.once.Event(pod, podevents.Client, corev1.EventTypeNormal, pass.ReasonDrained,
+			"Evicted: Nomad client "+client.Name+" is being drained")
+	case !apierrors.IsNotFound(err):
+		rn.once.Event(pod, podevents.Client, corev1.EventTypeWarning, reasonDrainBlocked,
+			fmt.Sprintf("The drain of Nomad client %s cannot evict the pod: %s", client.Name, refusal(err)))
+		return evictionRetry
+	}
+	return 0
+}
+
+// refusal returns why the API server has refused an eviction. The cause names the PodDisruptionBudget.
+func refusal(err error) string {
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	if ok && status.ErrStatus.Details != nil && len(status.ErrStatus.Details.Causes) > 0 {
+		return status.ErrStatus.Details.Causes[0].Message
+	}
+	return err.Error()
 }

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
@@ -18,10 +20,13 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
@@ -67,7 +72,7 @@ func (sr *starter) start(ctx context.Context, p *pass.Pass) (time.Duration, erro
 			sr.ledger.Cancel(p.Pod.UID)
 		}
 	}()
-	if sr.jobWasRejected(p.Pod) {
+	if sr.invalidJobs.Get(p.Pod.UID) { // only a restart, which can bring another configuration, is worth another try
 		return 0, nil
 	}
 	sr.status.BeginTimeline(p.Pod)
@@ -75,8 +80,9 @@ func (sr *starter) start(ctx context.Context, p *pass.Pass) (time.Duration, erro
 		return sr.rejectPorts(ctx, p)
 	}
 	if name := string(sr.beyondCapacity(p)); name != "" {
-		return 0, sr.status.Fail(ctx, p, pass.Because("OutOf"+name, "Pod was rejected: its Node is a Nomad client without enough "+
-			name+": lower the requests, or remove spec.nodeName"))
+		return 0, sr.status.Fail(ctx, p, pass.Because("OutOf"+name,
+			"Pod was rejected: its Node is a Nomad client without enough "+name+
+				": lower the requests, or remove spec.nodeName"))
 	}
 	if err := sr.deliverer.admitObjects(p.Pod); err != nil {
 		sr.once.FailedMount(p.Pod, err.Error())
@@ -202,4 +208,39 @@ func (sr *starter) beyondCapacity(p *pass.Pass) corev1.ResourceName {
 		return corev1.ResourceMemory
 	}
 	return ""
+}
+
+const reasonNoAddress = "FailedAddress"
+
+// admitAddress adds the address that a VM keeps to the pass and to its new job. It returns false if the pod must wait.
+// Each change of the root volume's address requeues the pod.
+func (sr *starter) admitAddress(ctx context.Context, p *pass.Pass, job *api.Job) (ready bool, err error) {
+	claim := podaddress.Claim(p.Pod)
+	if claim == "" || p.Driver != translate.DriverQemu {
+		return true, nil
+	}
+	pv := sr.objects.Volume(p.Pod, claim)
+	if pv == nil {
+		return false, nil
+	}
+	state := vmaddress.Of(pv)
+	// In a pool, the job's constraint finds a current client for a VM that has its address already.
+	if agentversion.Version(p.Profile.Agent).Lacks(agentversion.KeptAddress) &&
+		(p.Profile.Client != "" || !state.Address.IsValid()) {
+		sr.queue.waitForClients(p.Pod.UID)
+		return false, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, "the VM cannot keep its address: an agent "+
+			"of Node "+p.Pod.Spec.NodeName+" is of an earlier release: upgrade the package on its Nomad clients")
+	}
+	pending, err := podaddress.Ask(ctx, sr.kube, pv)
+	if pending == "" {
+		p.Admitted.Address = state.Address
+		return true, admission.SetAddress(job, state.Address)
+	}
+	if !apierrors.IsConflict(err) {
+		sr.status.RecordSyncError(p.Pod, err)
+	}
+	if state.Refused != "" {
+		sr.once.Event(p.Pod, podevents.Client, corev1.EventTypeWarning, reasonNoAddress, pending)
+	}
+	return false, errors.Join(err, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, pending))
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -19,12 +21,14 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // As on a kubelet, a grace period counts from when the client learns of it, and deletionTimestamp plays no part. The
@@ -216,7 +220,8 @@ func (sp *stopper) killForced(
 // its records in a later pass count.
 func (sp *stopper) endOverdue(ctx context.Context, p *pass.Pass) bool {
 	e, left := sp.endings.Get(p.Pod.UID), liveAll(p.Entry)
-	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || sp.clock.Since(e.at) < cleanup.Interval || !sp.observer.endMissed(left) {
+	if p.Pod.DeletionTimestamp == nil || e.at.IsZero() || sp.clock.Since(e.at) < cleanup.Interval ||
+		!sp.observer.endMissed(left) {
 		return false
 	}
 	if e.byAgent || e.blocked {
@@ -230,4 +235,88 @@ func (sp *stopper) endOverdue(ctx context.Context, p *pass.Pass) bool {
 	}
 	sp.endings.Update(p.Pod.UID, func(e *ending) { e.blocked = true })
 	return false
+}
+
+// cancelStarts cancels the start of allocations that Nomad is to stop before any container has run. The runtime may be
+// waiting for files that will not come, and Nomad cannot stop a task during its start.
+func (sp *stopper) cancelStarts(ctx context.Context, entry allocs.Entry) {
+	for _, a := range live(entry) {
+		stopped := a.DesiredStatus == api.AllocDesiredStatusStop && a.ClientStatus == api.AllocClientStatusPending
+		if !stopped || !podview.Untouched(a) {
+			continue
+		}
+		if sp.observer.agentSawStart(entry.Job, a) {
+			continue // an old agent would take over Nomad's stop, and exit code 0 would then count as a success
+		}
+		err := sp.agents.BlockStarts(ctx, agents.Pod{Client: a.NodeID, Allocation: a.ID})
+		if err != nil { // AgentConnected requeues the pod
+			sp.log.Debug("canceling the start of an allocation failed", "allocation", a.ID, "error", err)
+		}
+	}
+}
+
+// killRetry is the delay between two attempts to kill a container.
+const killRetry = 2 * time.Second
+
+// killAt kills the running tasks if the deadline has passed. It returns the delay until the caller must call it again.
+//
+// We cannot rely on Nomad's kill timeout, because it cannot change after the task has started
+// (client/allocrunner/taskrunner/driver_handle.go). The pod may have less time than that timeout: a deletion can
+// shorten the grace period, and hooks and sidecars can use up part of the period.
+func (sp *stopper) killAt(
+	ctx context.Context, driver string, alloc *api.Allocation, deadline time.Time,
+) (time.Duration, error) {
+	if left := deadline.Sub(sp.clock.Now()); left > 0 {
+		return left, nil
+	}
+	return killRetry, sp.kill(ctx, driver, alloc)
+}
+
+// kill kills all running tasks of an allocation.
+func (sp *stopper) kill(ctx context.Context, driver string, alloc *api.Allocation) error {
+	var errs []error
+	for _, task := range podview.Tasks(alloc) {
+		if podview.HasProcess(alloc, task, driver) {
+			errs = append(errs, sp.killTask(ctx, driver, alloc, task))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// killTask kills a task. It returns nil if the task has already ended.
+func (sp *stopper) killTask(ctx context.Context, driver string, alloc *api.Allocation, task string) error {
+	if driver == translate.DriverQemu {
+		return sp.agents.KillVM(ctx, alloc.NodeID, agentapi.ContainerName(alloc.ID, task))
+	}
+	return sp.jobs.Kill(ctx, alloc, task)
+}
+
+// A stray is a container that has outlived its allocation; see [podview.Activity.Strays]. Until the agent has killed
+// it, its pod does not end, gets no new job, and keeps its volumes.
+
+// killStrays has the agent kill the strays of a pod. It does not wait for a client that is lost or has no agent.
+func (sp *stopper) killStrays(ctx context.Context, uid types.UID, entry allocs.Entry) error {
+	all := slices.Clone(entry.Allocs)
+	for _, job := range entry.Ephemeral {
+		all = append(all, job.Allocs...)
+	}
+	for _, a := range all {
+		if !a.ClientTerminalStatus() || sp.sent.Get(uid, a.ID).StraysKilled || !sp.observer.expectsAgent(a.NodeID) {
+			continue
+		}
+		if client, _ := sp.fleet.Client(a.NodeID); fleet.Unreachable(client) {
+			continue
+		}
+		names := sp.observer.activity(a).Strays(a)
+		for _, name := range names {
+			if err := sp.agents.KillStray(ctx, a.NodeID, name); err != nil {
+				return fmt.Errorf("a container may still run on Nomad client %s: start Docker and the agent there: %w",
+					a.NodeName, err)
+			}
+		}
+		if len(names) > 0 {
+			sp.sent.Update(uid, a.ID, func(r *podagents.Record) { r.StraysKilled = true })
+		}
+	}
+	return nil
 }

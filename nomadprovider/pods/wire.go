@@ -2,6 +2,8 @@ package pods
 
 import (
 	"cmp"
+	"context"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -9,8 +11,10 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/share"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
@@ -21,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/projection"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // New returns a Controller. Its work starts with [Controller.Run].
@@ -34,8 +39,7 @@ func New(o Options) *Controller {
 	o.Ledger = cmp.Or(o.Ledger, &reservation.Ledger{})
 	c := &Controller{
 		Options: o, marks: &perpod.Map[pass.Marks]{}, agents: podagents.Complete(o.Agents), sent: &podagents.Sent{},
-		once: podevents.New(o.Recorder), services: o.Caches.Core().V1().Services().Lister(),
-		probes: newProbeMetrics(o.Nodes),
+		once: podevents.New(o.Recorder), probes: newProbeMetrics(o.Nodes),
 	}
 	addShared(c)
 	addSteps(c)
@@ -85,8 +89,8 @@ func addSteps(c *Controller) {
 	c.deliverer = &deliverer{
 		clock: c.Clock, log: c.Log, recorder: c.Recorder, cluster: c.Cluster, jobs: c.jobs, status: c.status,
 		pods: c.pods, queue: c.queue, marks: c.marks, observer: c.observer, agents: c.agents, sent: c.sent,
-		claims: c.claims, objects: c.objects, writer: c.writer, once: c.once, services: c.services,
-		encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
+		claims: c.claims, objects: c.objects, writer: c.writer, once: c.once,
+		services: c.Caches.Core().V1().Services().Lister(), encoding: share.NewSemaphore(mostEncoded*3/2, mostEncoded),
 	}
 	c.placer = &placer{
 		fleet: c.Fleet, clock: c.Clock, recorder: c.Recorder, room: c.Room, refused: c.Refused, jobs: c.jobs,
@@ -128,4 +132,96 @@ func addSteps(c *Controller) {
 		AgentSawStart: c.observer.agentSawStart, PodRuns: c.agents.PodRuns,
 		EndForced: c.stopper.endForced, KillForced: c.stopper.killForced,
 	}
+}
+
+// The following connects the controller to package podclaims.
+
+func (c *Controller) newKeeper() *podclaims.Keeper {
+	return &podclaims.Keeper{
+		Cluster: c.Cluster, Kube: c.Kube, Nomad: c.Nomad, Ledger: c.Ledger, Fleet: c.Fleet, Agents: c.agents,
+		Events: c.once, Log: c.Log, Claims: c.objects.Claims, Enqueue: c.queue.Add, Await: c.queue.waitForClients,
+		Namespaces: c.pods.namespaces, Clock: c.Clock, Pod: c.pods.get,
+		Entry: func(uid types.UID) allocs.Entry {
+			entry, _ := c.jobs.Get(uid)
+			return c.observer.withConfirmedEnds(entry)
+		},
+		OwnKernel: func(pod *corev1.Pod) bool {
+			entry, _ := c.jobs.Get(pod.UID)
+			admitted := c.observer.admitted(pod, entry.Job)
+			return admitted.Sandbox || admitted.VMPod
+		},
+		Watch:  func(pod *corev1.Pod) bool { return c.deliverer.watch(pod) },
+		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: c.sent, Enqueue: c.queue.Add},
+	}
+}
+
+func forClaims(p *pass.Pass) podclaims.Pod {
+	return podclaims.Pod{
+		Pod: p.Pod, VM: p.Driver == translate.DriverQemu, Profile: &p.Profile, Entry: p.Entry, Alloc: p.Alloc,
+		MayHaveRun: p.MayHaveRun(), Address: p.Admitted.Address,
+	}
+}
+
+// loadLedger tells the Keeper about the jobs from before this leader.
+func (c *Controller) loadLedger(ctx context.Context) {
+	c.claims.Load(ctx, podclaims.Existing{
+		UIDs: c.jobs.UIDs, Admit: c.observer.loadRecord, Lost: c.observer.lostPods, Address: c.observer.keptAddress,
+		IsVM: func(pod *corev1.Pod) bool { return c.observer.driver(pod) == translate.DriverQemu },
+	})
+}
+
+// awaitsLedger reports whether the pass of a pod must wait for [Controller.loadLedger], which then requeues the pod.
+func (c *Controller) awaitsLedger(uid types.UID, pod *corev1.Pod) bool {
+	if c.Ledger.Complete() || pod != nil && !reservation.HasClaims(pod) {
+		return false
+	}
+	c.queue.waitForClients(uid)
+	if c.Ledger.Complete() {
+		return false
+	}
+	c.queue.backlog.keep(uid)
+	return true
+}
+
+// The following connects the controller to package diskwatch. A pod that it chooses ends like one that exceeds a limit.
+
+func (c *Controller) newDiskWatch(client string) *diskwatch.Watch {
+	return &diskwatch.Watch{
+		Client: client, Fleet: c.Fleet, Agents: c.agents, Disks: c.Disks, Clock: c.Clock, Log: c.Log,
+		Recorder: c.Recorder, Nodes: func() []string { return c.pods.nodesOf(client) },
+		Pods: func() []diskwatch.Pod { return c.podsOn(client) },
+		HasNode: func() bool {
+			return slices.ContainsFunc(c.pods.inOrder, func(n Node) bool { return c.pods.represents(n, client) })
+		},
+		Free: c.jobs.FreeDisk, Relieved: c.RequeueWaiting,
+		Evict: func(uid types.UID, message string) {
+			c.marks.Update(uid, func(m *pass.Marks) { m.Shortage = message })
+			c.queue.Add(uid)
+		},
+		Evicted: func(pod *corev1.Pod) bool {
+			m := c.marks.Get(pod.UID)
+			return pod.Status.Reason == pass.ReasonEvicted || m.Shortage != "" || m.Disruption.Reason == pass.ReasonEvicted
+		},
+	}
+}
+
+// podsOn returns the pods that have an allocation on a client.
+func (c *Controller) podsOn(client string) (all []diskwatch.Pod) {
+	for _, uid := range c.jobs.UIDs() {
+		entry, registered := c.jobs.Get(uid)
+		pod := c.pods.get(uid)
+		if pod == nil {
+			continue
+		}
+		if a := pass.PodAlloc(pod, entry); a != nil && a.NodeID == client {
+			p := c.observer.observe(pod, entry, registered)
+			all = append(all, diskwatch.Pod{
+				Pod: p.Pod, Alloc: a, VM: p.Driver == translate.DriverQemu, Claims: c.objects.Claims(p.Pod),
+				// The agent forgets a container when its allocation's directory is gone.
+				HasFiles: len(pass.TaskRuns(a, p.Seen.Runs)) > 0,
+				Dirs:     func(v *corev1.PersistentVolumeSpec) []string { return c.pods.claimDirs(pod, v) },
+			})
+		}
+	}
+	return all
 }

@@ -1,3 +1,4 @@
+// Package jobs sends the requests of the pods controller to Nomad. No other step has the client of Nomad.
 package jobs
 
 import (
@@ -53,7 +54,8 @@ func write(ctx context.Context, namespace string) *api.WriteOptions {
 func (j *Jobs) Register(
 	ctx context.Context, uid types.UID, namespace string, job *api.Job,
 ) (created bool, err error) {
-	resp, _, err := j.nomad.Jobs().RegisterOpts(job, &api.RegisterOptions{EnforceIndex: true, ModifyIndex: 0}, write(ctx, namespace))
+	resp, _, err := j.nomad.Jobs().RegisterOpts(job, &api.RegisterOptions{EnforceIndex: true, ModifyIndex: 0},
+		write(ctx, namespace))
 	if err != nil {
 		if strings.Contains(err.Error(), api.RegisterEnforceIndexErrPrefix) {
 			return false, nil
@@ -110,7 +112,8 @@ func (j *Jobs) Read(ctx context.Context, namespace, id string) (*api.Job, error)
 
 // Evaluate asks Nomad to try the placement of a job again.
 func (j *Jobs) Evaluate(ctx context.Context, job allocs.Job) error {
-	if _, _, err := j.nomad.Jobs().ForceEvaluate(job.ID, write(ctx, job.Namespace)); err != nil && !connect.NotFound(err) {
+	_, _, err := j.nomad.Jobs().ForceEvaluate(job.ID, write(ctx, job.Namespace))
+	if err != nil && !connect.NotFound(err) {
 		return fmt.Errorf("evaluate job %s: %w", job.ID, err)
 	}
 	return nil

@@ -43,7 +43,8 @@ func (j *Jobs) DeleteVariables(ctx context.Context, job allocs.Job) error {
 
 // DeleteEphemeralVariables deletes the Variables of all ephemeral containers of a pod.
 func (j *Jobs) DeleteEphemeralVariables(ctx context.Context, namespace string, pod types.UID) error {
-	return j.deleteVariablesOf(ctx, namespace, translate.EphemeralJobPrefix(j.cluster, pod), func(string) bool { return true })
+	prefix := translate.EphemeralJobPrefix(j.cluster, pod)
+	return j.deleteVariablesOf(ctx, namespace, prefix, func(string) bool { return true })
 }
 
 // deleteVariablesOf deletes the Variables of all jobs with the given ID prefix. The callback can narrow the selection,

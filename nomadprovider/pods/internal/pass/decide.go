@@ -1,3 +1,5 @@
+// Package pass decides what happens next to a pod. A [Pass] is a snapshot of all that is known of the pod, and [Decide]
+// turns it into a [Verdict]. The package is pure: it has no context, clock or client.
 package pass
 
 import (
@@ -75,3 +77,16 @@ func (p *Pass) unlessExpired(step Step) Verdict {
 	}
 	return Verdict{Step: step, Within: left}
 }
+
+// Reasons of events, of waiting containers and of rejected pods.
+const (
+	ReasonUnsupported = "UnsupportedByNomad"
+	ReasonTooLarge    = "ProjectionTooLarge"
+	ReasonJobRejected = "NomadRejectedJob"
+	ReasonUnplaced    = "FailedPlacement"
+	// These are the kubelet's.
+	ReasonCreating    = "ContainerCreating"
+	ReasonConfigError = "CreateContainerConfigError"
+	ReasonNodePorts   = "NodePorts" // a host port is in use
+	ReasonFailedSync  = "FailedSync"
+)

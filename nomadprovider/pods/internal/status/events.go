@@ -45,7 +45,8 @@ func (w *Writer) RecordPlacement(p *pass.Pass) {
 		}
 	}
 	if reason := p.Entry.Unplaced; p.Alloc == nil && reason != "" && reason != reported {
-		w.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, pass.ReasonUnplaced, "No Nomad client can run the pod: %s", reason)
+		w.Recorder.Eventf(p.Pod, corev1.EventTypeWarning, pass.ReasonUnplaced,
+			"No Nomad client can run the pod: %s", reason)
 	}
 }
 

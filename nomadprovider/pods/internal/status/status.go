@@ -1,3 +1,4 @@
+// Package status writes the status of pods, and records the events, metrics and traces that follow from its changes.
 package status
 
 import (
@@ -5,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -20,6 +22,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/perpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -186,4 +189,35 @@ func (w *Writer) DeletePod(ctx context.Context, pod *corev1.Pod, grace *int64) e
 		return fmt.Errorf("remove pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
 	return nil
+}
+
+// The controller delays the first status update of a new pod. Most pods start within this delay, so they need only one
+// status patch instead of two or three. The delay is longer when many pods start at once, because each start then takes
+// longer.
+const (
+	firstReportDelay     = 2 * time.Second
+	firstReportDelayLong = 10 * time.Second
+	// manyStarts is the number of starting pods above which firstReportDelayLong applies.
+	manyStarts = 16
+)
+
+// DelayFirst says that a pod is starting.
+func (w *Writer) DelayFirst(uid types.UID) { w.starting.Swap(uid, struct{}{}) }
+
+// EndDelay says that a pod is no longer starting.
+func (w *Writer) EndDelay(uid types.UID) { w.starting.Forget(uid) }
+
+// FirstDelay returns how much longer to delay the first status update of a new pod (see firstReportDelay). It returns
+// 0 if a container has started or failed, or if Nomad cannot place the pod.
+func (w *Writer) FirstDelay(p *pass.Pass) time.Duration {
+	news := p.Entry.Unplaced != "" || p.Pod.Status.StartTime != nil || p.Containers.Any((*podview.Container).Attempted)
+	delay := firstReportDelay
+	if w.starting.Len() > manyStarts {
+		delay = firstReportDelayLong
+	}
+	if left := p.Marks.Registered.Add(delay).Sub(w.Clock.Now()); left > 0 && !news {
+		return left
+	}
+	w.starting.Forget(p.Pod.UID)
+	return 0
 }

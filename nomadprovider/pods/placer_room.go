@@ -126,7 +126,8 @@ func (pl *placer) keepsRoom(pod *corev1.Pod, entry allocs.Entry, last bool) bool
 	if pl.room == nil || pod == nil || pod.DeletionTimestamp == nil || entry.Job.Stopped || len(live(entry)) == 0 {
 		return false
 	}
-	return pl.room.Handovers.Waits(room.Leaver{Pod: pod, Node: pl.pods.profile(pod), Client: live(entry)[0].NodeID, Last: last}, pl)
+	leaver := room.Leaver{Pod: pod, Node: pl.pods.profile(pod), Client: live(entry)[0].NodeID, Last: last}
+	return pl.room.Handovers.Waits(leaver, pl)
 }
 
 // holdRoom is [cleanup.Cleaner.HoldRoom].

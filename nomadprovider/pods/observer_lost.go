@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// The observer finds the clients of a pod that has lost its allocation; see lostjob.go.
+// The observer finds the clients of a pod that has lost its allocation; see ender_lost.go.
 
 // allocationsOf returns the allocation in a pod's status for each of its containers, by the agent's name for that.
 func allocationsOf(pod *corev1.Pod) map[string]string {
