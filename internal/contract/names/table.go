@@ -124,7 +124,7 @@ var Table = []Section{
 	{Rows: []Row{
 		{"Placed", on(Place{Kind: "Pod", Field: "conditions"}),
 			"`False` while no client can run it", "troubleshooting"},
-		{"Withdrawn", on(Place{Kind: "Pod", Field: "conditions"}), "why its job is being replaced", "troubleshooting"},
+		{"Withdrawn", on(Place{Kind: "Pod", Field: "conditions"}), "why its job is being replaced", "placement"},
 		{"NomadReachable", on(Place{Kind: "Node", Field: "conditions"}),
 			"`False` while Nomad is unreachable", "troubleshooting"},
 		{"ClientsReady", on(Place{Kind: "Node", Field: "conditions"}),

@@ -59,7 +59,7 @@ func (p *Pass) WithdrawalRecorded() bool {
 		slices.ContainsFunc(p.Pod.Status.Conditions, p.withdraws)
 }
 
-// withdrawn reports whether the job is to be replaced. If Nomad has placed it meanwhile, nothing may have started.
+// withdrawn reports whether the job must be replaced. If Nomad has placed it meanwhile, nothing may have started.
 func (p *Pass) withdrawn() bool {
 	return p.WithdrawalRecorded() && (p.Driver == translate.DriverMock || // a mock runs nothing
 		!p.MayHaveRun() || !p.Containers.Any((*podview.Container).MayHaveStarted))
