@@ -272,6 +272,24 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
+// Only the timer ends a pod that waits for its ConfigMap.
+func TestDeadlineWhileWaiting(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(func(p *corev1.Pod) {
+		source := &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "missing"}}
+		p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{ConfigMap: source}}}
+		p.Spec.ActiveDeadlineSeconds = new(int64(2))
+	})
+	r.waitForObjects(pod)
+	r.mustReconcile(pod) // its status brings the next pass
+	r.clock.Step(r.mustReconcile(pod))
+	r.mustReconcile(pod)
+	if s := r.read(pod).Status; s.Phase != corev1.PodFailed || s.Reason != "DeadlineExceeded" {
+		t.Errorf("after %s: got %s %s", r.clock.Since(epoch), s.Phase, s.Reason)
+	}
+	r.wantRequests()
+}
+
 func TestSidecarsEndBeforeThePod(t *testing.T) {
 	r := newFixture(t)
 	always := corev1.ContainerRestartPolicyAlways

@@ -19,18 +19,16 @@ func TestJobStoppedInNomad(t *testing.T) {
 	for name, tc := range map[string]struct {
 		policy         corev1.RestartPolicy
 		script, reason string
-		when           func(*corev1.Pod) bool
 	}{
-		"service": {corev1.RestartPolicyAlways, "exec sleep 600", "ContainerInterrupted", ready},
-		"batch":   {corev1.RestartPolicyNever, "trap 'exit 3' TERM; sleep 600 & wait", "ContainerInterrupted", ready},
-		"crashes": {corev1.RestartPolicyOnFailure, "exit 1", "ContainerInterrupted", waits("CrashLoopBackOff", "")},
-		"purged":  {corev1.RestartPolicyAlways, "exec sleep 600", "NomadJobLost", ready},
+		"service": {corev1.RestartPolicyAlways, "exec sleep 600", "ContainerInterrupted"},
+		"batch":   {corev1.RestartPolicyNever, "trap 'exit 3' TERM; sleep 600 & wait", "ContainerInterrupted"},
+		"purged":  {corev1.RestartPolicyAlways, "exec sleep 600", "NomadJobLost"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := pod(name, tc.script, restart(tc.policy))
 			p.Spec.TerminationGracePeriodSeconds = new(int64(1))
-			p = await(t, kube, create(t, kube, namespace(t, kube), p), time.Minute, "started", tc.when)
+			p = await(t, kube, create(t, kube, namespace(t, kube), p), time.Minute, "started", ready)
 			job := jobID(cluster, p)
 			out, err := runNomadKubelet(t, "pods", "--kubeconfig", cluster.KubeconfigFile(), job)
 			if err != nil || !strings.Contains(out, p.Namespace+"/"+name) || !strings.Contains(out, job) {

@@ -499,14 +499,6 @@ func TestConfigMapUpdate(t *testing.T) {
 	})
 }
 
-func TestDeadlineWhileWaiting(t *testing.T) {
-	t.Parallel()
-	p := create(t, kube, namespace(t, kube), pod("p", "true", func(p *corev1.Pod) {
-		p.Spec.Volumes, p.Spec.ActiveDeadlineSeconds = []corev1.Volume{configMapVolume("missing")}, new(int64(2))
-	}))
-	await(t, kube, p, 30*time.Second, "expired", func(p *corev1.Pod) bool { return p.Status.Reason == "DeadlineExceeded" })
-}
-
 // A volume keeps its files when its ConfigMap is deleted, and the pod's other volumes are still updated.
 func TestConfigMapDeleted(t *testing.T) {
 	t.Parallel()

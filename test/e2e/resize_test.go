@@ -172,7 +172,9 @@ func (h *testCluster) testGrowth(t *testing.T, ns string) {
 	h.start(t, devcluster.NomadKubelet)
 	// A smaller size lets a waiting pod in. This also shows that the new leader works.
 	other := create(t, h.kube, ns, pod("shrinks", obedient, resources(memory(2000), nil)))
-	other = resize(t, h.kube, await(t, h.kube, other, time.Minute, "unplaced", unplaced), memory(50), nil, "")
+	other = await(t, h.kube, other, time.Minute, "unplaced", unplaced)
+	resize(t, h.kube, other, memory(50), nil, "")
+	h.awaitWithdrawal(t, other, "Resized")
 	p = awaitResize(t, h.kube, p, corev1.PodReasonDeferred)
 	if got := status(p, "c").AllocatedResources; got.Memory().String() != "1000Mi" || reserved(string(p.UID)) != 1000 {
 		t.Errorf("a deferred resize has left %v, and %d in Nomad", got, reserved(string(p.UID)))
@@ -224,4 +226,24 @@ func TestPodLevelResources(t *testing.T) {
 	}
 	remove(t, kube, p, nil)
 	awaitNoPodCgroup(t, p)
+}
+
+// awaitWithdrawal checks that a pod's status has had the withdrawal of its job since that version, and loses it again.
+func (h *testCluster) awaitWithdrawal(t *testing.T, since *corev1.Pod, reason string) {
+	t.Helper()
+	w, err := h.kube.CoreV1().Pods(since.Namespace).Watch(t.Context(), metav1.ListOptions{
+		FieldSelector: "metadata.name=" + since.Name, ResourceVersion: since.ResourceVersion, TimeoutSeconds: new(int64(60)),
+	})
+	must(t, err)
+	defer w.Stop()
+	recorded := false
+	for e := range w.ResultChan() {
+		if p, ok := e.Object.(*corev1.Pod); ok {
+			c := conditionOf(p, "nomad-kubelet.io/Withdrawn")
+			if recorded = recorded || c.Reason == reason; recorded && c.Reason == "" {
+				return
+			}
+		}
+	}
+	t.Errorf("pod %s has had a withdrawal with the reason %s: %t; want it to come and go", since.Name, reason, recorded)
 }

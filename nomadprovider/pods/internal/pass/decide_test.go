@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -206,6 +207,26 @@ func TestVerdicts(t *testing.T) {
 		}
 		if !reflect.DeepEqual(p, before) || !reflect.DeepEqual(w, newWorld(named(t, list)...)) {
 			t.Errorf("%s: the decision has changed its input", list)
+		}
+	}
+}
+
+// A job that somebody stops fails its pod, unless the containers had finished the pod before.
+func TestStoppedJobAndRestartPolicy(t *testing.T) {
+	for _, c := range []struct {
+		policy corev1.RestartPolicy
+		code   int32
+		want   Step
+	}{
+		{corev1.RestartPolicyAlways, 0, Disrupt}, {corev1.RestartPolicyAlways, 1, Disrupt},
+		{corev1.RestartPolicyOnFailure, 0, Run}, {corev1.RestartPolicyOnFailure, 1, Disrupt},
+		{corev1.RestartPolicyNever, 0, Run}, {corev1.RestartPolicyNever, 1, Run},
+	} {
+		w := newWorld(named(t, "started, running, stopped")...)
+		w.pod.Spec.RestartPolicy = c.policy
+		record(func(r *agentapi.Run) { exit(r); r.Last().Code, r.Sleeper = &c.code, "2" })(w)
+		if got := Decide(w.pass()); got.Step != c.want {
+			t.Errorf("%s after exit code %d: got %+v, want %s", c.policy, c.code, got, c.want)
 		}
 	}
 }
