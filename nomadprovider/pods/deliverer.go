@@ -119,7 +119,7 @@ func (dv *deliverer) syncProjection(ctx context.Context, p *pass.Pass) (time.Dur
 	}
 	if !ready {
 		dv.queue.backlog.keep(p.Pod.UID)
-		return retry(nil) // c.objects requeues the pod when it has read the pod's objects
+		return retry(nil) // dv.objects requeues the pod when it has read the pod's objects
 	}
 	if err := dv.sendMounts(ctx, p, in); err != nil { // before the files, some of which a VM has in its volumes
 		dv.once.FailedMount(p.Pod, err.Error())

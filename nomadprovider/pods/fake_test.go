@@ -260,6 +260,8 @@ type fixture struct {
 	exitCodes []agentapi.ExitCode
 	// answerFiles delays the answer to files until it is closed, unless it is nil.
 	answerFiles chan struct{}
+	// filesTake is how far the clock advances while the agent writes files.
+	filesTake time.Duration
 	// podRuns is the answer of PodRuns.
 	podRuns bool
 	// unmountRequests gets the pod of each request to unmount, which waits until the test has read it.
@@ -278,6 +280,9 @@ func (a fakeAgents) Log(_ context.Context, _ string, q agentapi.LogRequest) (io.
 func (a fakeAgents) WriteVolumes(_ context.Context, p agents.Pod, list []byte) error {
 	if a.r.answerFiles != nil {
 		<-a.r.answerFiles
+	}
+	if a.r.filesTake > 0 {
+		a.r.clock.Step(a.r.filesTake)
 	}
 	a.r.sent = append(a.r.sent, p.Allocation+" "+string(list))
 	return a.r.agentError

@@ -115,12 +115,17 @@ func (pl *placer) withdraw(ctx context.Context, p *pass.Pass, why pass.Cause) er
 		pl.marks.Update(p.Pod.UID, func(marks *pass.Marks) { marks.MachineType = m })
 		pl.recorder.Event(p.Pod, corev1.EventTypeNormal, why.Reason, why.Message)
 	}
-	if !p.WithdrawalRecorded() { // a new leader would take the stop for somebody else's, and fail the pod
-		if err := pl.status.Patch(ctx, p, p.WithdrawnStatus(why)); err != nil {
+	mark := func(recorded bool) {
+		w := pass.Withdrawal{Job: job.CreateIndex, Why: why, Recorded: recorded}
+		pl.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawal = w })
+	}
+	if !p.Withdrawal().Recorded { // a new leader would take the stop for somebody else's, and fail the pod
+		mark(false) // the job must not go on, because a patch that fails may still be stored
+		if err := pl.status.RecordWithdrawal(ctx, p, why); err != nil {
 			return err
 		}
 	}
-	pl.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Withdrawn = job.CreateIndex })
+	mark(true)
 	placed, err := pl.jobs.StopUnplaced(ctx, job)
 	if err != nil || placed && p.Alloc == nil || len(liveAll(p.Entry)) > 0 {
 		return err // two jobs must never run for one pod
@@ -226,7 +231,7 @@ func (pl *placer) lacksVerdict(p *pass.Pass) bool {
 		return false
 	}
 	_, outdated := pl.compare(p.Pod, p.Entry)
-	return outdated || p.Marks.Withdrawn != 0
+	return outdated || p.Marks.Withdrawal.Job != 0
 }
 
 // unplacedJobs returns the jobs of a pod and of its ephemeral containers for which Nomad has found no client.

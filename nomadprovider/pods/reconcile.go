@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -99,14 +100,16 @@ func (c *Controller) act(ctx context.Context, p *pass.Pass, v pass.Verdict, clai
 		return 0, c.placer.withdraw(ctx, p, v.Why)
 	case pass.Fail:
 		return 0, c.status.Fail(ctx, p, v.Why)
+	case pass.Recreate, pass.Run:
+		if waits, retryAfter, err := c.runner.awaitClaims(ctx, p, claimsErr); waits {
+			return retryAfter, err
+		}
+		if v.Step == pass.Recreate {
+			return c.starter.recreateJob(ctx, p)
+		}
+		return c.runner.run(ctx, p)
 	}
-	if waits, retryAfter, err := c.runner.awaitClaims(ctx, p, claimsErr); waits {
-		return retryAfter, err
-	}
-	if v.Step == pass.Recreate {
-		return c.starter.recreateJob(ctx, p)
-	}
-	return c.runner.run(ctx, p)
+	return 0, fmt.Errorf("no step takes the verdict %s", v.Step)
 }
 
 // cleanUp takes the next step for a pod that no longer exists. At the end, it deletes all that is known of the pod,

@@ -447,3 +447,18 @@ func TestHostPortIsTaken(t *testing.T) {
 		t.Error("the port of a pod that has finished is still taken")
 	}
 }
+
+// The time until activeDeadlineSeconds counts from the end of a slow pass.
+func TestDeadlineAfterSlowPass(t *testing.T) {
+	r := newClaimFixture(t)
+	pod := r.pod(func(p *corev1.Pod) {
+		p.Spec.ActiveDeadlineSeconds, p.Status.StartTime = new(int64(60)), &metav1.Time{Time: epoch}
+	})
+	r.addJob(pod.UID, "ns/p")
+	r.placeTask(pod.UID, "x", "pending", "run", &api.TaskState{State: "pending"})
+	r.waitForObjects(pod)
+	r.filesTake = 50 * second
+	if got := r.must(r.reconcile(ctx, pod.UID)); got != 10*second {
+		t.Errorf("the next pass is in %s, and the deadline in %s", got, time.Minute-r.clock.Since(epoch))
+	}
+}

@@ -81,6 +81,11 @@ func (rn *runner) run(ctx context.Context, p *pass.Pass) (time.Duration, error) 
 		rn.queue.backlog.keep(p.Pod.UID)
 		return retryDrain, nil // wait for the agent's first report; AgentConnected then requeues the pod
 	}
+	if pv := rn.rootVolume(p); pv != nil && vmaddress.Of(pv).Address != p.Admitted.Address && !p.AnyStarted() {
+		err := rn.placer.withdraw(ctx, p, pass.Because("AddressChanged", "The VM's root volume has another address now"))
+		rn.status.RecordSyncError(p.Pod, err)
+		return retryDrain, err // the VM must not get its disks
+	}
 	requeueAfter, err := rn.sync(ctx, p)
 	return sooner(requeueAfter, retryDrain), errors.Join(err, rn.placer.withdrawIfRoom(ctx, p))
 }
@@ -104,7 +109,8 @@ func (rn *runner) sync(ctx context.Context, p *pass.Pass) (time.Duration, error)
 	facts := p.Facts()
 	facts.Unplaced = p.Entry.Unplaced
 	status := translate.Status(p.Pod, p.Alloc, facts)
-	left, expired := p.ActiveDeadline(&status)
+	now := rn.clock.Now() // the steps above can be slow
+	left, expired := p.ActiveDeadline(&status, now)
 	if expired != p.Marks.Expired {
 		rn.marks.Update(p.Pod.UID, func(m *pass.Marks) { m.Expired = expired })
 	}
@@ -122,7 +128,7 @@ func (rn *runner) sync(ctx context.Context, p *pass.Pass) (time.Duration, error)
 	if over && p.Alloc != nil {
 		status = translate.FinalStatus(p.Pod, status, facts)
 	}
-	switch delay = max(delay, rn.status.FirstDelay(p), p.ImageDelay(), rn.resizer.growthDelay(p)); {
+	switch delay = max(delay, rn.status.FirstDelay(p), p.ImageDelay(now), rn.resizer.growthDelay(p)); {
 	case over && expired:
 		return 0, rn.status.Fail(ctx, p, pass.DeadlineExceeded)
 	case delay > 0:
@@ -133,22 +139,27 @@ func (rn *runner) sync(ctx context.Context, p *pass.Pass) (time.Duration, error)
 	return out.requeueAfter, out.err
 }
 
-// routeAddress brings the address of a VM to its allocation, once that has the reservation.
-func (rn *runner) routeAddress(ctx context.Context, p *pass.Pass) error {
-	address := p.Admitted.Address
-	if !address.IsValid() || p.Alloc == nil || p.Alloc.ClientTerminalStatus() || !rn.deliverer.watch(p.Pod) {
+// rootVolume returns the volume with the address of a VM, once its allocation has the reservation. Otherwise it is nil.
+func (rn *runner) rootVolume(p *pass.Pass) *corev1.PersistentVolume {
+	if !p.Admitted.Address.IsValid() || p.Alloc == nil || p.Alloc.ClientTerminalStatus() || !rn.deliverer.watch(p.Pod) {
 		return nil
 	}
-	pv := rn.objects.Volume(p.Pod, podaddress.Claim(p.Pod))
-	switch holder, _ := rn.ledger.Get(p.Pod.UID); {
-	case pv == nil || holder.Allocation != p.Alloc.ID:
+	if holder, _ := rn.ledger.Get(p.Pod.UID); holder.Allocation != p.Alloc.ID {
+		return nil
+	}
+	return rn.objects.Volume(p.Pod, podaddress.Claim(p.Pod))
+}
+
+// routeAddress brings the address of a VM to its allocation.
+func (rn *runner) routeAddress(ctx context.Context, p *pass.Pass) error {
+	pv, address := rn.rootVolume(p), p.Admitted.Address
+	switch {
+	case pv == nil:
 		return nil
 	case vmaddress.Of(pv).Address == address:
 		return podaddress.Route(ctx, rn.kube, pv, address, vmaddress.User{
 			Client: p.Alloc.NodeID, Allocation: p.Alloc.ID, Created: time.Unix(0, p.Alloc.CreateTime).Unix(),
 		})
-	case !p.AnyStarted():
-		return rn.placer.withdraw(ctx, p, pass.Because("AddressChanged", "The VM's root volume has another address now"))
 	}
 	return fmt.Errorf("the VM is unreachable, because PersistentVolume %s no longer has its address %s: delete the pod",
 		pv.Name, address)

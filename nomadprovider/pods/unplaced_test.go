@@ -53,7 +53,7 @@ func TestSecondJobWithoutVerdictIsEvaluatedSoon(t *testing.T) {
 	r := newFixture(t)
 	r.nomad.answer(evaluate, http.StatusOK, "{}")
 	pod := r.pod(nil)
-	r.marks.Update(pod.UID, func(m *pass.Marks) { m.Withdrawn = 1 })
+	r.marks.Update(pod.UID, func(m *pass.Marks) { m.Withdrawal.Job = 1 })
 	for range 2 {
 		r.must(r.placer.evaluateAgain(ctx, r.newPass(pod, allocs.Entry{Job: podJob()}, true)))
 		r.clock.Step(evaluationPause)

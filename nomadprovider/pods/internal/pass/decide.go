@@ -29,7 +29,7 @@ const (
 // Verdict is the result of [Decide].
 type Verdict struct {
 	Step Step
-	// Why is the cause for Disrupt and Fail, and for a Withdraw that is not recorded yet.
+	// Why is the cause for Disrupt, Withdraw and Fail.
 	Why Cause
 	// Within, if not 0, is the time until activeDeadlineSeconds changes the verdict.
 	Within time.Duration
@@ -51,16 +51,15 @@ func Decide(p *Pass) Verdict {
 			return Verdict{Step: AwaitClient}
 		}
 	}
-	_, heldBack := p.LacksMachineType()
-	switch {
+	switch replaced := p.replaced(); {
 	case p.Pod.DeletionTimestamp != nil:
 		return Verdict{Step: Terminate}
 	case finished:
 		return Verdict{Step: StopFinished}
 	case !p.Registered:
 		return p.unlessExpired(Start)
-	case heldBack.Reason != "" || p.withdrawn():
-		return Verdict{Step: Withdraw, Why: heldBack}
+	case replaced.Reason != "":
+		return Verdict{Step: Withdraw, Why: replaced}
 	case p.Entry.Job.Stopped && len(p.Entry.Allocs) == 0:
 		return Verdict{Step: Fail, Why: Because(ReasonLost, "the pod's Nomad job was stopped before Nomad placed it")}
 	case p.FailedToStart():
@@ -71,7 +70,7 @@ func Decide(p *Pass) Verdict {
 
 // unlessExpired is the verdict for a pod without a running container.
 func (p *Pass) unlessExpired(step Step) Verdict {
-	left, expired := p.ActiveDeadline(&p.Pod.Status)
+	left, expired := p.ActiveDeadline(&p.Pod.Status, p.Now)
 	if expired {
 		return Verdict{Step: Fail, Why: DeadlineExceeded}
 	}

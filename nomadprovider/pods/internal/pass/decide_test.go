@@ -71,7 +71,8 @@ var rules = map[string]struct {
 	},
 	"a container that has started never gets a second job": {
 		func(p *Pass, v Verdict, _ decider) bool {
-			return !is(v, Withdraw, Recreate) || p.Driver == translate.DriverMock || !p.AnyStarted()
+			idle := p.Driver == translate.DriverMock || v.Why.Reason == ReasonMachineType // whatever Nomad reports
+			return !is(v, Withdraw, Recreate) || idle || !p.AnyStarted()
 		},
 		[]decider{blindTo(func(p *Pass) { p.Containers = nil })},
 	},
@@ -100,11 +101,11 @@ var rules = map[string]struct {
 			blindTo(func(p *Pass) { p.Marks.Disruption = Cause{} }),
 		},
 	},
-	"a job is withdrawn only with a cause for the status": {
+	"a job that is being withdrawn gets no files": {
 		func(p *Pass, v Verdict, _ decider) bool {
-			return v.Step != Withdraw || v.Why.Reason != "" || p.WithdrawalRecorded()
+			return v.Step != Run || p.Marks.Withdrawal.Job != createIndex || p.Entry.Job.Stopped || p.MayHaveRun()
 		},
-		[]decider{blindTo(func(p *Pass) { p.Marks.Withdrawn = createIndex })},
+		[]decider{blindTo(func(p *Pass) { p.Marks.Withdrawal = Withdrawal{} })},
 	},
 	"the loss of a leader's memory never fails a pod": {
 		func(p *Pass, v Verdict, decide decider) bool {
@@ -113,7 +114,8 @@ var rules = map[string]struct {
 			}
 			newLeader := *p
 			newLeader.Marks = Marks{}
-			return !is(decide(&newLeader), EndLost, Disrupt, Fail)
+			next := decide(&newLeader)
+			return !is(next, EndLost, Disrupt, Fail) || next.Why == DeadlineExceeded // that fails it with any leader
 		},
 		[]decider{blindTo(func(p *Pass) { p.Pod.Status.Conditions = nil })}, // only the leader knows of a withdrawal
 	},
@@ -163,12 +165,12 @@ func TestVerdicts(t *testing.T) {
 		"no job, deleted":                 "Terminate",
 		"unplaced":                        "Run",
 		"unplaced, stopped":               "Fail NomadJobLost",
-		"unplaced, stopped, withdrawn":    "Withdraw",
+		"unplaced, stopped, withdrawn":    "Withdraw RoomChanged",
 		"pending, surplus":                "Disrupt OutOfpods",
 		"pending, pressured":              "Disrupt Evicted",
 		"pending, stopped":                "Disrupt ContainerInterrupted",
 		"pending, stopped, silent":        "Run",
-		"pending, stopped, withdrawn":     "Withdraw",
+		"pending, stopped, withdrawn":     "Withdraw RoomChanged",
 		"failed start":                    "Recreate",
 		"failed start, stopped":           "Recreate",
 		"failed start, overdue":           "Fail DeadlineExceeded",
@@ -196,7 +198,11 @@ func TestVerdicts(t *testing.T) {
 		"started, running, exited, stopped":          "Run",
 		"started, running, runs, deleted, shortage":  "Disrupt Evicted",
 		"unplaced, stopped, earlier job withdrawn":   "Fail NomadJobLost",
-		"first layout, canceled, stopped, withdrawn": "Withdraw",
+		"VM, complete, stopped, held VM withdrawn":   "Withdraw MachineTypeKept",
+		"VM, running, stopped, held back":            "Withdraw MachineTypeKept",
+		"pending, withdrawal intended":               "Withdraw Resized",
+		"pending, stopped, withdrawal intended":      "Disrupt ContainerInterrupted",
+		"first layout, canceled, stopped, withdrawn": "Withdraw RoomChanged",
 		"first layout, running, stopped, withdrawn":  "Disrupt ContainerInterrupted",
 	} {
 		w := newWorld(named(t, list)...)

@@ -79,7 +79,7 @@ func cannotRepeat(containers podview.View, client string) Cause {
 
 // Replacement returns the allocation that Nomad has created to replace p.Alloc, or nil. Even with rescheduling off,
 // Nomad replaces an allocation if somebody stops it or drains its client. The pod cannot use the new allocation,
-// Because a pod's IP address must not change.
+// because a pod's IP address must not change.
 //
 // Nomad also replaces an allocation that has succeeded while its client was disconnected. That does not count.
 func (p *Pass) Replacement() *api.Allocation {

@@ -16,8 +16,9 @@ import (
 )
 
 // Nomad does not say who has stopped a job. So each stop by the controller has a cause that a new leader can read:
-//   - A disruption or a withdrawal is in the pod's status before the job stops.
-//   - A failed start, an exceeded deadline and the end of the main containers are in the pod and its allocation.
+//   - A withdrawal is in the pod's status before the job stops.
+//   - So is a disruption, unless the API server is unreachable. The pod fails in either case.
+//   - A lost allocation, a failed start, a deadline and the end of the containers are in the pod and in Nomad.
 //
 // A stop without such a cause is somebody else's.
 
@@ -52,22 +53,45 @@ func (p *Pass) WithoutOldWithdrawal(s corev1.PodStatus) corev1.PodStatus {
 	return s
 }
 
-// WithdrawalRecorded reports whether the pod's status has the withdrawal of its job. The mark can be newer than the
-// cached status.
-func (p *Pass) WithdrawalRecorded() bool {
-	return p.Marks.Withdrawn != 0 && p.Entry.Job.CreateIndex <= p.Marks.Withdrawn ||
-		slices.ContainsFunc(p.Pod.Status.Conditions, p.withdraws)
+// Withdrawal is the decision to replace the job with a CreateIndex.
+type Withdrawal struct {
+	Job uint64
+	Why Cause
+	// Recorded is true if the pod's status has it. Only then may the job stop.
+	Recorded bool
 }
 
-// withdrawn reports whether the job must be replaced. If Nomad has placed it meanwhile, nothing may have started.
-func (p *Pass) withdrawn() bool {
-	return p.WithdrawalRecorded() && (p.Driver == translate.DriverMock || // a mock runs nothing
-		!p.MayHaveRun() || !p.Containers.Any((*podview.Container).MayHaveStarted))
+// Withdrawal returns that of the pod's job, or zero. The mark can be newer than the cached status.
+func (p *Pass) Withdrawal() Withdrawal {
+	job, mark := p.Entry.Job, p.Marks.Withdrawal
+	if i := slices.IndexFunc(p.Pod.Status.Conditions, p.withdraws); i >= 0 {
+		c := p.Pod.Status.Conditions[i]
+		return Withdrawal{job.CreateIndex, Because(c.Reason, strings.TrimPrefix(c.Message, p.withdrawalPrefix())), true}
+	}
+	if job.CreateIndex <= mark.Job && (mark.Recorded || !job.Stopped) {
+		return mark
+	}
+	return Withdrawal{}
+}
+
+// replaced returns why the pod needs another job, or zero. If Nomad has placed a withdrawn job meanwhile, nothing may
+// have started in it.
+func (p *Pass) replaced() Cause {
+	if _, heldBack := p.LacksMachineType(); heldBack.Reason != "" {
+		return heldBack
+	}
+	why := p.Withdrawal().Why
+	// A mock runs nothing. Neither does a VM that was held back, but Nomad reports the exit of its waiting qemu.
+	idle := p.Driver == translate.DriverMock || why.Reason == ReasonMachineType || why.Reason == ReasonNetwork
+	if idle || !p.MayHaveRun() || !p.Containers.Any((*podview.Container).MayHaveStarted) {
+		return why
+	}
+	return Cause{}
 }
 
 // stoppedEarly reports whether the job of a pod that is not deleted has been stopped, although the pod should go on.
 func (p *Pass) stoppedEarly() bool {
-	if !p.Entry.Job.Stopped || p.Unconfirmed() || p.FailedToStart() || p.withdrawn() {
+	if !p.Entry.Job.Stopped || p.Unconfirmed() || p.FailedToStart() || p.replaced().Reason != "" {
 		return false
 	}
 	if deadline := DeadlineOf(p.Pod, &p.Pod.Status); !deadline.IsZero() && !p.Now.Before(deadline) {
@@ -87,7 +111,7 @@ func (p *Pass) stoppedEarly() bool {
 
 // whoStopped returns the message for a job that has [Pass.stoppedEarly].
 func (p *Pass) whoStopped() string {
-	if p.WithdrawalRecorded() {
+	if p.Withdrawal().Recorded {
 		return "The pod's Nomad job " + p.Entry.Job.ID + " has started while nomad-kubelet was replacing it"
 	}
 	return "Somebody has stopped the pod's Nomad job " + p.Entry.Job.ID

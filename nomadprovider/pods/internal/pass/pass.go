@@ -84,8 +84,8 @@ type Marks struct {
 	Disruption Cause
 	// Shortage is the message for the pod's eviction from a full disk.
 	Shortage string
-	// Withdrawn is the CreateIndex of the last job whose withdrawal this leader has recorded.
-	Withdrawn   uint64
+	// Withdrawal is the last one, which may be that of an earlier job.
+	Withdrawal  Withdrawal
 	MachineType MachineType
 	// Expired is true if activeDeadlineSeconds is exceeded.
 	Expired bool

@@ -65,14 +65,14 @@ const ImageTimeout, lastImageTimeout = time.Second, 30 * time.Second
 
 // ImageDelay returns how long the status update should wait for the agent to report a container's image ID. The reason
 // is that a kubelet always reports a running container with its image ID.
-func (p *Pass) ImageDelay() (left time.Duration) {
+func (p *Pass) ImageDelay(now time.Time) (left time.Duration) {
 	timeout := ImageTimeout
 	if len(podview.Live(p.Entry)) == 0 {
 		timeout = lastImageTimeout
 	}
 	for _, k := range p.Containers {
 		if p.Driver == translate.DriverDocker && (k.Run.Running() || k.Run.DockerImage != "") && k.Run.Image == "" {
-			left = max(left, k.Run.Started.Add(timeout).Sub(p.Now))
+			left = max(left, k.Run.Started.Add(timeout).Sub(now))
 		}
 	}
 	return left
@@ -112,7 +112,7 @@ var DeadlineExceeded = Because("DeadlineExceeded", "Pod was active on the node l
 
 // ActiveDeadline returns the time until the pod's activeDeadlineSeconds expires (0 if there is no limit), and whether
 // it has expired. A pod that has ended before its deadline never expires.
-func (p *Pass) ActiveDeadline(s *corev1.PodStatus) (left time.Duration, expired bool) {
+func (p *Pass) ActiveDeadline(s *corev1.PodStatus, now time.Time) (left time.Duration, expired bool) {
 	deadline := DeadlineOf(p.Pod, s)
 	if deadline.IsZero() {
 		return 0, false
@@ -121,8 +121,8 @@ func (p *Pass) ActiveDeadline(s *corev1.PodStatus) (left time.Duration, expired 
 	if !end.IsZero() && !p.Marks.Expired &&
 		(p.Alloc != nil && p.Alloc.ClientTerminalStatus() || translate.Finished(p.Pod, s)) {
 		// The end is by the client's clock.
-		return 0, !p.Now.Before(deadline) && !end.Before(cmp.Or(p.expiry(), deadline))
+		return 0, !now.Before(deadline) && !end.Before(cmp.Or(p.expiry(), deadline))
 	}
-	left = deadline.Sub(p.Now)
+	left = deadline.Sub(now)
 	return max(left, 0), left <= 0
 }

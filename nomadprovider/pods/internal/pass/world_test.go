@@ -109,8 +109,10 @@ var inputs = [][]option{
 		{"shortage", func(w *world) { w.marks.Shortage = "full" }},
 		{"disruption in memory", func(w *world) { w.marks.Disruption = Because(ReasonNetworkLost, "why") }},
 		{"disruption in status", func(w *world) { w.pod.Status.Reason = ReasonNetworkLost }},
-		{"withdrawn", func(w *world) { withdrawal(w, createIndex); w.marks.Withdrawn = createIndex }},
-		{"earlier job withdrawn", func(w *world) { withdrawal(w, createIndex-1); w.marks.Withdrawn = createIndex - 1 }},
+		{"withdrawn", func(w *world) { withdrawal(w, createIndex, "RoomChanged") }},
+		{"withdrawal intended", func(w *world) { w.marks.Withdrawal = Withdrawal{createIndex, Because("Resized", ""), false} }},
+		{"held VM withdrawn", func(w *world) { withdrawal(w, createIndex, ReasonMachineType) }},
+		{"earlier job withdrawn", func(w *world) { withdrawal(w, createIndex-1, "RoomChanged") }},
 	},
 }
 
@@ -149,9 +151,10 @@ func exit(r *agentapi.Run) {
 	r.Last().Code = new(int32(0))
 }
 
-func withdrawal(w *world, job uint64) {
+func withdrawal(w *world, job uint64, reason string) {
 	p := Pass{Pod: &w.pod, Entry: allocs.Entry{Job: allocs.Job{CreateIndex: job}}}
-	w.pod.Status = p.WithdrawnStatus(Because("RoomChanged", "why"))
+	why := Because(reason, "why")
+	w.pod.Status, w.marks.Withdrawal = p.WithdrawnStatus(why), Withdrawal{job, why, true}
 }
 
 func newWorld(options ...option) *world {

@@ -162,6 +162,14 @@ func statusPatch(pod *corev1.Pod, status corev1.PodStatus, annotations map[strin
 	return strategicpatch.CreateTwoWayMergePatch(before, after, corev1.Pod{})
 }
 
+// RecordWithdrawal writes why the pod's job is replaced. The patch has the whole condition, because that of an earlier
+// job may be left only in the cache.
+func (w *Writer) RecordWithdrawal(ctx context.Context, p *pass.Pass, why pass.Cause) error {
+	base, pod := *p, *p.Pod
+	base.Pod, pod.Status = &pod, p.WithoutOldWithdrawal(pod.Status)
+	return w.Patch(ctx, &base, base.WithdrawnStatus(why))
+}
+
 // Fail sets the pod's phase to Failed, which is final.
 func (w *Writer) Fail(ctx context.Context, p *pass.Pass, why pass.Cause) error {
 	pod := *p.Pod
