@@ -187,3 +187,29 @@ func TestForwardReportsResetToWebSocket(t *testing.T) {
 		}
 	}
 }
+
+// kubectl ends a session while new connections arrive. It exits only when the agent hangs up.
+func TestForwardEndsBesideNewConnections(t *testing.T) {
+	l := newForwardLab(t)
+	for range 20 {
+		session, _, err := l.dialer().Dial(portforward.PortForwardProtocolV1Name)
+		l.must(err)
+		created := make(chan error, 40)
+		for id := range cap(created) {
+			go func() {
+				_, err := session.CreateStream(http.Header{
+					http.CanonicalHeaderKey(corev1.StreamType):                 {corev1.StreamTypeError},
+					http.CanonicalHeaderKey(corev1.PortHeader):                 {strconv.Itoa(l.port)},
+					http.CanonicalHeaderKey(corev1.PortForwardRequestIDHeader): {strconv.Itoa(id)},
+				})
+				created <- err
+			}()
+		}
+		l.must(errors.Join(<-created, session.Close()))
+		select {
+		case <-session.CloseChan():
+		case <-time.After(20 * time.Second):
+			t.Fatal("the session stays open")
+		}
+	}
+}

@@ -130,7 +130,10 @@ func (a *Agent) servePortForward(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	q := r.URL.Query()
 	s := &session{Agent: a, ctx: ctx, pod: p}
-	portforward.ServePortForward(execstream.OnHangup(w, cancel), r.WithContext(ctx), s, q.Get(agentapi.NameParam),
+	caller := execstream.OnHangup(w, cancel)
+	// The library keeps the connection for good if streams arrive at the end of a session. kubectl would never exit.
+	defer caller.Hangup()
+	portforward.ServePortForward(caller, r.WithContext(ctx), s, q.Get(agentapi.NameParam),
 		q.Get(agentapi.UIDParam), o, streamIdle, streamCreation, portforward.SupportedProtocols)
 }
 
