@@ -24,6 +24,7 @@ func literals(t *testing.T) string {
 	var all strings.Builder
 	for _, dir := range []string{
 		"translate", "cmd/*", "internal/*", "internal/*/*", "internal/*/*/*", "nomadprovider/*", "netbridge/*",
+		"nomadprovider/*/internal/*",
 	} {
 		files, _ := filepath.Glob("../../" + dir + "/*.go")
 		for _, file := range files {

@@ -103,7 +103,7 @@ var rules = map[string]struct {
 	},
 	"a job that is being withdrawn gets no files": {
 		func(p *Pass, v Verdict, _ decider) bool {
-			return v.Step != Run || p.Marks.Withdrawal.Job != createIndex || p.Entry.Job.Stopped || p.MayHaveRun()
+			return v.Step != Run || p.Marks.Withdrawal.Job != createIndex || p.stopped() || p.MayHaveRun()
 		},
 		[]decider{blindTo(func(p *Pass) { p.Marks.Withdrawal = Withdrawal{} })},
 	},
@@ -195,6 +195,8 @@ func TestVerdicts(t *testing.T) {
 
 		"started, running, runs, stopped, overdue":   "Run",
 		"started, running, runs, stopped, withdrawn": "Disrupt ContainerInterrupted",
+		"started, running, runs, not needed":         "Disrupt ContainerInterrupted",
+		"started, running, exited, not needed":       "Run",
 		"started, running, exited, stopped":          "Run",
 		"started, running, runs, deleted, shortage":  "Disrupt Evicted",
 		"unplaced, stopped, earlier job withdrawn":   "Fail NomadJobLost",

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
@@ -68,7 +69,7 @@ func (p *Pass) Withdrawal() Withdrawal {
 		c := p.Pod.Status.Conditions[i]
 		return Withdrawal{job.CreateIndex, Because(c.Reason, strings.TrimPrefix(c.Message, p.withdrawalPrefix())), true}
 	}
-	if job.CreateIndex <= mark.Job && (mark.Recorded || !job.Stopped) {
+	if job.CreateIndex <= mark.Job && (mark.Recorded || !p.stopped()) {
 		return mark
 	}
 	return Withdrawal{}
@@ -89,9 +90,15 @@ func (p *Pass) replaced() Cause {
 	return Cause{}
 }
 
+// stopped reports whether the job or its allocation has been stopped. Nomad stops only the latter if a client brings
+// back the allocation of the pod's purged job, and so has one too many.
+func (p *Pass) stopped() bool {
+	return p.Entry.Job.Stopped || p.Alloc != nil && p.Alloc.DesiredStatus == api.AllocDesiredStatusStop
+}
+
 // stoppedEarly reports whether the job of a pod that is not deleted has been stopped, although the pod should go on.
 func (p *Pass) stoppedEarly() bool {
-	if !p.Entry.Job.Stopped || p.Unconfirmed() || p.FailedToStart() || p.replaced().Reason != "" {
+	if !p.stopped() || p.Unconfirmed() || p.FailedToStart() || p.replaced().Reason != "" {
 		return false
 	}
 	if deadline := DeadlineOf(p.Pod, &p.Pod.Status); !deadline.IsZero() && !p.Now.Before(deadline) {
@@ -111,6 +118,9 @@ func (p *Pass) stoppedEarly() bool {
 
 // whoStopped returns the message for a job that has [Pass.stoppedEarly].
 func (p *Pass) whoStopped() string {
+	if !p.Entry.Job.Stopped {
+		return fmt.Sprintf("Nomad has stopped allocation %s (%s)", p.Alloc.ID, p.Alloc.DesiredDescription)
+	}
 	if p.Withdrawal().Recorded {
 		return "The pod's Nomad job " + p.Entry.Job.ID + " has started while nomad-kubelet was replacing it"
 	}

@@ -84,6 +84,10 @@ var inputs = [][]option{
 			placed(api.AllocClientStatusRunning, runningTask)(w)
 			w.entry.Allocs[0].DesiredStatus = api.AllocDesiredStatusEvict
 		}},
+		{"not needed", func(w *world) {
+			placed(api.AllocClientStatusRunning, runningTask)(w)
+			w.entry.Allocs[0].DesiredStatus = api.AllocDesiredStatusStop
+		}},
 	},
 	{
 		{"not stopped", func(*world) {}},
