@@ -17,6 +17,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/inherited"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeper"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
@@ -40,6 +41,9 @@ func main() {
 }
 
 func run(args []string) error {
+	if err := inherited.KeepFromChildren(); err != nil {
+		return err
+	}
 	switch {
 	case len(args) == 0:
 		memcgroup.LimitHeap(3.0 / 8) // the files of pods can take half, and the programs that the agent runs the rest

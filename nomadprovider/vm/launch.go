@@ -2,11 +2,13 @@ package vm
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/inherited"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/livedisk"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
@@ -36,6 +38,10 @@ func (v *VM) reportStart(err error) error {
 func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	if err := usernet.RaiseDescriptors(qemu.PID); err != nil {
 		v.log.Warn("VM may take fewer connections", "error", err)
+	}
+	if err := inherited.CloseDirectories(qemu.PID); err != nil {
+		return v.reportStart(fmt.Errorf("qemu has inherited a way out of its root directory from Nomad: %w. "+
+			"Upgrade Nomad, or let root use ptrace", err))
 	}
 	m, err := v.machine()
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/wayout"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -54,6 +55,7 @@ func TestTPMIsConfined(t *testing.T) {
 			t.Errorf("swtpm sees %s", path)
 		}
 	}
+	wayout.Check(t, proc)
 	mounts, _ := os.ReadFile(proc + "/mounts")
 	for line := range strings.Lines(string(mounts)) {
 		if f := strings.Fields(line); strings.HasPrefix(f[3], "rw") != (f[1] == "/state") {

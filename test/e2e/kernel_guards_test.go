@@ -20,6 +20,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/wayout"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -118,6 +119,16 @@ func TestKernelIsConfined(t *testing.T) {
 	must(t, socket.SetReadDeadline(time.Now().Add(100*time.Millisecond)))
 	if _, _, err := socket.ReadFrom(make([]byte, 100)); err == nil {
 		t.Error("the pod has reached a socket of the client")
+	}
+
+	const family = `below() { for pid in $(pgrep -P $1); do below $pid; grep -qE 'runsc|qemu|virtiofsd' /proc/$pid/cmdline &&
+		echo $pid || true; done; }; below $1`
+	programs := strings.Fields(onClientMachine(t, family, fmt.Sprint(keeperOf(t, p).PID())))
+	if len(programs) < 2 {
+		t.Errorf("the kernel has only the processes %v", programs)
+	}
+	for _, pid := range programs {
+		wayout.Check(t, "/proc/"+pid)
 	}
 
 	// The pod cannot send with another address.

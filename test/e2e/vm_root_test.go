@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/wayout"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -82,6 +83,13 @@ func pidOf(t *testing.T, process string) int {
 func checkConfined(t *testing.T, p *corev1.Pod) (user string) {
 	t.Helper()
 	proc := fmt.Sprint("/proc/", pidOf(t, qemuOf(t, p)))
+	wayout.Check(t, proc)
+	// swtpm and the converter of images are children of the agent, which has inherited the same from Nomad.
+	for _, pid := range strings.Fields(onClientMachine(t, "pgrep -x swtpm || true")) {
+		if cgroup := onClientMachine(t, "cat /proc/$1/cgroup || true", pid); strings.Contains(cgroup, translate.AllocID(&p.Status)) {
+			wayout.Check(t, "/proc/"+pid)
+		}
+	}
 	threads, _ := filepath.Glob(proc + "/task/*/status") // the pattern is valid
 	for _, thread := range threads {
 		data, err := os.ReadFile(thread)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskformat"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/wayout"
 )
 
 // look is a writer that calls a function.
@@ -65,6 +66,7 @@ func checkConfinement(t *testing.T, input *os.File) {
 			t.Errorf("the program sees %s", path)
 		}
 	}
+	wayout.Check(t, proc)
 	for line := range strings.Lines(read("mounts")) {
 		if f := strings.Fields(line); strings.HasPrefix(f[3], "rw") != (f[1] == outFile) {
 			t.Errorf("got mount %s", line)

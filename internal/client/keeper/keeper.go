@@ -78,8 +78,6 @@ func Run() error {
 	runtime.GOMAXPROCS(min(runtime.NumCPU(), 2))
 	debug.SetGCPercent(50)
 	listener := fdsock.Adopt(keeperapi.ListenerFD)
-	unix.CloseOnExec(keeperapi.PauseFD)
-	unix.CloseOnExec(keeperapi.NetworkFD)
 	var b keeperapi.Boot
 	if err := json.NewDecoder(os.Stdin).Decode(&b); err != nil {
 		return err
