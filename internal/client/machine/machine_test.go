@@ -25,7 +25,7 @@ func TestDerive(t *testing.T) {
 		"suspended":      {Asleep, Asleep, Asleep, Saving},
 		"shutdown":       {Ended, Ended, Ended, Ended},
 		"guest-panicked": {Ended, Ended, Ended, Ended},
-		"internal-error": {Paused, Paused, Paused, Paused},
+		"internal-error": {Broken, Broken, Broken, Broken},
 		"inmigrate":      {Paused, Paused, Paused, Paused},
 		"":               {Paused, Paused, Paused, Paused},
 	} {

@@ -20,6 +20,8 @@ const (
 	Paused Phase = "paused"
 	// Ended means that the guest has shut down or crashed.
 	Ended Phase = "ended"
+	// Broken means that the guest cannot go on, although qemu stays. Its memory is worthless.
+	Broken Phase = "broken"
 )
 
 // Marks are what the client has stored about a machine.
@@ -51,6 +53,8 @@ func Derive(status monitor.Status, stored Marks) Phase {
 		return Asleep
 	case monitor.ShutDown, monitor.Panicked:
 		return Ended
+	case monitor.InternalError:
+		return Broken
 	}
 	return Paused
 }

@@ -13,6 +13,10 @@ import (
 const (
 	reasonDiskFull    = "DiskFull"
 	reasonDiskHasRoom = "DiskHasRoom"
+	reasonBroken      = "GuestBroken"
+
+	// brokenCode is the exit code of qemu for the phase [Broken], as after a panic of the guest.
+	brokenCode = 1
 
 	// stallPause is the time between two tries to continue a guest. No event says that a disk has room again.
 	stallPause = 2 * time.Second
@@ -20,7 +24,8 @@ const (
 	fullDiskQuiet = 5 * time.Minute
 )
 
-// KeepRunning continues a guest that a full disk has stopped or that has gone to sleep, until qemu ends.
+// KeepRunning continues a guest that a full disk has stopped or that has gone to sleep, and ends one that is [Broken].
+// It returns when qemu ends.
 func (m *Machine) KeepRunning() {
 	stopped, stop := m.Monitor.Watch(monitor.Stopped, monitor.FellAsleep)
 	defer stop()
@@ -39,6 +44,17 @@ func (m *Machine) KeepRunning() {
 	}
 }
 
+// EndBroken ends a qemu in the phase [Broken], and waits for that.
+func (m *Machine) EndBroken() error {
+	if err := m.Monitor.Patient().Exit(m.ctx, brokenCode); err != nil && !monitor.Disconnected(err) {
+		return err
+	}
+	m.Events.Warn(reasonBroken, "The VM has ended, because KVM cannot run one of the guest's instructions. "+
+		"Its memory is not saved")
+	<-m.ctx.Done()
+	return nil
+}
+
 // A stall has what the pod's events say about a full disk.
 type stall struct {
 	machine *Machine
@@ -52,6 +68,8 @@ func (s *stall) end(ctx context.Context) error {
 	switch phase, err := m.Phase(ctx); {
 	case err != nil:
 		return err
+	case phase == Broken:
+		return m.EndBroken()
 	case phase == Asleep:
 		return m.Monitor.Wake(ctx)
 	case phase == DiskFull:

@@ -20,6 +20,8 @@ const (
 	Asleep   Status = "suspended"
 	ShutDown Status = "shutdown"
 	Panicked Status = "guest-panicked"
+	// InternalError is the state after an instruction that KVM cannot run. Only a reset ends it.
+	InternalError Status = "internal-error"
 )
 
 // Status returns the state of the guest.

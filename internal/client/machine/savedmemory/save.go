@@ -15,6 +15,8 @@ import (
 // ErrNotSaved means that the guest runs again after a failed save, and must be shut down. The pod has an event.
 var ErrNotSaved = errors.New("the memory is not saved")
 
+var errBroken = errors.New("the guest cannot go on")
+
 // Suspend saves the memory and ends qemu, unless the guest ends by itself. It needs the rank [machine.Suspend].
 func (m *Memory) Suspend(root *vmspec.Root) error {
 	var unflushed error
@@ -40,7 +42,9 @@ func (m *Memory) Suspend(root *vmspec.Root) error {
 			m.events.Warn(reasonFailedFlush, "Cannot sync the guest's file systems. Its latest writes are lost if the VM "+
 				"cannot resume: %.200s", unflushed)
 		}
-		if err := m.save(root); err != nil {
+		if err := m.save(root); errors.Is(err, errBroken) {
+			return m.machine.EndBroken()
+		} else if err != nil {
 			return m.giveUpSave(err)
 		}
 		m.events.Note(reasonSuspended, "Saved the VM's memory in claim %s", root.Claim)
@@ -73,6 +77,11 @@ func (m *Memory) save(root *vmspec.Root) error {
 	}
 	if m.dir.Has(diskfile.SavedFile) {
 		return nil
+	}
+	if phase, err := m.machine.AwaitPhase(); err != nil {
+		return err
+	} else if phase == machine.Broken { // a stop leaves that as it is
+		return errBroken
 	}
 	if err := safefile.Write(m.dir.Path(diskfile.UnfinishedFile), nil); err != nil {
 		return err
