@@ -80,6 +80,7 @@ func (v *vm) boot() error {
 	if err != nil {
 		return explain(err)
 	}
+	go v.followClock()
 	go func() { <-v.guest.Done(); lose(explain(v.guest.Err())) }()
 	return os.Remove(initrdFile)
 }

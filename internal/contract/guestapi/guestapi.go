@@ -67,6 +67,8 @@ type Request struct {
 	Machine *Machine `json:"machine,omitempty"`
 	Process *Process `json:"process,omitempty"`
 	Port    int      `json:"port,omitempty"`
+	// Shift is for OpClock.
+	Shift time.Duration `json:"shift,omitempty"`
 }
 
 // A Result ends a stream. It is sent as JSON.

@@ -24,6 +24,8 @@ const (
 	OpDial Op = "dial"
 	// OpLinger is [podkernel.AwaitSent].
 	OpLinger Op = "linger"
+	// OpClock adds [Request.Shift] to the guest's clock. It then writes the time as JSON.
+	OpClock Op = "clock"
 )
 
 // The paths in such a guest.

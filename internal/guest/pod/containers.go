@@ -49,6 +49,8 @@ func (g *guest) serve(call server.Call, r guestapi.Request) (uint8, error) {
 		return 0, writeUsage(call, r.ID)
 	case guestapi.OpDial:
 		return 0, dial(call, r.Port)
+	case guestapi.OpClock:
+		return 0, shiftClock(call, r.Shift)
 	case guestapi.OpLinger:
 		podkernel.AwaitSent()
 		return 0, nil
