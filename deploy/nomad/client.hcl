@@ -22,10 +22,6 @@ client {
   gc_disk_usage_threshold  = 90
   gc_inode_usage_threshold = 90
 
-  # The directory of the CNI plugins bridge, firewall, host-local, loopback and portmap. Debian
-  # installs them in /usr/lib/cni.
-  cni_path = "/opt/cni/bin"
-
   # Let a pod connect to itself through its host port.
   bridge_network_hairpin_mode = true
 

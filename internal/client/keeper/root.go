@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,20 +26,12 @@ func enterRoot(paths ...string) error {
 		return err
 	}
 	for _, path := range systemPaths {
-		target, err := os.Readlink(path)
-		if err == nil {
-			err = os.Symlink(target, root+path)
-		} else if !errors.Is(err, fs.ErrNotExist) {
-			err = bindReadOnly(path, root+path)
-		} else {
-			continue
-		}
-		if err != nil {
+		if err := expose(root, path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	for _, path := range paths {
-		if err := bindReadOnly(path, root+path); err != nil {
+		if err := expose(root, path); err != nil {
 			return err
 		}
 	}
@@ -52,6 +45,50 @@ func enterRoot(paths ...string) error {
 		return err
 	}
 	return errors.Join(unix.Unmount(".", unix.MNT_DETACH), os.Chdir("/"))
+}
+
+// expose makes an absolute path lead to the same file below root, which is a tmpfs. It repeats the links on the way. If
+// the way leads through a directory that is exposed already, it also repeats the mounts, such as /usr/local.
+func expose(root, path string) error {
+	if _, err := os.Stat(path); err != nil { // also ends a loop of links
+		return err
+	}
+	at := "/"
+	for names := strings.Split(path, "/"); len(names) > 0; names = names[1:] {
+		at = filepath.Join(at, names[0])
+		if target, err := os.Readlink(at); err == nil {
+			if err := os.Symlink(target, root+at); err != nil && !errors.Is(err, fs.ErrExist) {
+				return err
+			}
+			if !filepath.IsAbs(target) {
+				target = filepath.Dir(at) + "/" + target
+			}
+			return expose(root, strings.Join(append([]string{target}, names[1:]...), "/"))
+		}
+		inTmpfs := sameDevice(root, filepath.Dir(root+at)) || at == "/"
+		var err error
+		switch {
+		case sameFile(at, root+at):
+		case inTmpfs && len(names) > 1:
+			err = os.MkdirAll(root+at, 0o755)
+		default:
+			err = bindReadOnly(at, root+at)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func sameFile(a, b string) bool {
+	var first, second unix.Stat_t
+	return unix.Stat(a, &first) == nil && unix.Stat(b, &second) == nil && first.Dev == second.Dev && first.Ino == second.Ino
+}
+
+func sameDevice(a, b string) bool {
+	var first, second unix.Stat_t
+	return unix.Stat(a, &first) == nil && unix.Stat(b, &second) == nil && first.Dev == second.Dev
 }
 
 // bind mounts a file or a directory. It creates the mount point.

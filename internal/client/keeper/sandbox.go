@@ -70,7 +70,11 @@ func (s *sandbox) boot() error {
 	const bundle, log, pidFile = "/hold", "/hold/log", "/hold/pid"
 	defer loseAfter(bootLimit, "booted")()
 	s.callers = openCallers(s.Callers)
-	if err := enterRoot(s.Runsc, s.Runtime); err != nil {
+	paths := []string{s.Runsc, s.Runtime}
+	if dir, ok := gvisor.ProgramsOf(s.Runsc); ok {
+		paths = append(paths, dir)
+	}
+	if err := enterRoot(paths...); err != nil {
 		return err
 	}
 	network, err := newNetwork()

@@ -7,9 +7,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadfiles"
 )
 
-// PluginDirs returns the cni_path of a Nomad client with the given configuration files.
+// PluginDirs returns the cni_path of a Nomad client with the given configuration files. The default is that of a current
+// Nomad. An older one has only the first directory.
 func PluginDirs(files []string) []string {
-	return filepath.SplitList(cmp.Or(setting(files, "cni_path"), "/opt/cni/bin"))
+	return filepath.SplitList(cmp.Or(setting(files, "cni_path"), "/opt/cni/bin:/usr/libexec/cni"))
 }
 
 // ConfigDir returns its cni_config_dir.

@@ -9,9 +9,9 @@ import (
 
 func TestPluginDirs(t *testing.T) {
 	for want, texts := range map[string][]string{
-		"/opt/cni/bin": {"client {\n # cni_path = \"/a\"\n /*\n cni_path = \"/b\"\n */\n}"},
-		"/a /b":        {`client { cni_path = "/a:/b" } // cni_path = "/c"`},
-		"/late":        {`client { cni_path = "/early" }`, `{"x": "http://y", "client": {"cni_path": "/late"}}`, "client {}"},
+		"/opt/cni/bin /usr/libexec/cni": {"client {\n # cni_path = \"/a\"\n /*\n cni_path = \"/b\"\n */\n}"},
+		"/a /b":                         {`client { cni_path = "/a:/b" } // cni_path = "/c"`},
+		"/late":                         {`client { cni_path = "/early" }`, `{"x": "http://y", "client": {"cni_path": "/late"}}`, "client {}"},
 	} {
 		files := []string{filepath.Join(t.TempDir(), "missing")}
 		for _, text := range texts {

@@ -6,7 +6,9 @@ package gvisor
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -45,7 +47,21 @@ const oldest = "20240731"
 
 var releaseDate = regexp.MustCompile(`\b20[0-9]{6}\b`)
 
-// Check returns an error if a runsc does not run, or is too old. It accepts a build from source, which has no version.
+// From the release withPrograms on, runsc needs this kernel among its further programs.
+const withPrograms, kernelProgram = "20260831", "gvisor_sentry"
+
+// ProgramsOf returns the directory in which a runsc looks for its further programs, and whether that exists.
+func ProgramsOf(runsc string) (dir string, ok bool) {
+	if real, err := filepath.EvalSymlinks(runsc); err == nil {
+		runsc = real
+	}
+	dir = filepath.Join(filepath.Dir(runsc), "gvisor-bin")
+	_, err := os.Stat(dir)
+	return dir, err == nil
+}
+
+// Check returns an error if a runsc does not run, is too old, or is incomplete. It accepts a build from source, which
+// has no version.
 func Check(ctx context.Context, runsc string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -53,8 +69,13 @@ func Check(ctx context.Context, runsc string) error {
 	if err != nil {
 		return fmt.Errorf("%s does not run: %w", runsc, err)
 	}
-	if date := releaseDate.FindString(string(out)); date != "" && date < oldest {
+	date := releaseDate.FindString(string(out))
+	if date != "" && date < oldest {
 		return fmt.Errorf("%s is too old: its version is %s, and the minimum is %s", runsc, date, oldest)
+	}
+	dir, _ := ProgramsOf(runsc)
+	if _, err := os.Stat(filepath.Join(dir, kernelProgram)); err != nil && date >= withPrograms {
+		return fmt.Errorf("%s needs %s/%s: install all files of gVisor's release", runsc, dir, kernelProgram)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package gvisor
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,11 +13,19 @@ func TestCheck(t *testing.T) {
 	for version, want := range map[string]string{
 		"release-20250505.0": "", "VERSION_MISSING": "",
 		"release-20240729.0": "too old", "0.0~20221219.0": "too old",
+		"release-20260831.0": "gvisor-bin/gvisor_sentry", "release-20261130.0": "",
 	} {
 		runsc := filepath.Join(t.TempDir(), "runsc")
 		script := "#!/bin/sh\necho runsc version " + version + "\necho spec: 1.1.0\n"
 		if err := os.WriteFile(runsc, []byte(script), 0o755); err != nil {
 			t.Fatal(err)
+		}
+		if version == "release-20261130.0" { // it is complete, and PATH has only a link
+			link := filepath.Join(t.TempDir(), "runsc")
+			err := errors.Join(os.MkdirAll(filepath.Dir(runsc)+"/gvisor-bin/gvisor_sentry", 0o755), os.Symlink(runsc, link))
+			if runsc = link; err != nil {
+				t.Fatal(err)
+			}
 		}
 		err := Check(t.Context(), runsc)
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
 )
 
 const (
@@ -84,7 +85,12 @@ func Machine(root fs.FS, docker Docker) []report.Check {
 		}
 		problems = append(problems, c)
 	}
-	if hasProgram(root, "qemu-system-x86_64") && !hasProgram(root, "qemu-img") {
+	if _, err := fs.Stat(root, vmparts.RHELQemu[1:]); err == nil && !hasProgram(root, qemu) {
+		problems = append(problems, report.Check{Where: where, What: "qemu", Result: report.Warn,
+			Found: "only at " + vmparts.RHELQemu, Breaks: "Nomad does not find it, so this client gets no VMs and no VM pods",
+			Remedy: "ln -s " + vmparts.RHELQemu + " /usr/local/bin/" + qemu})
+	}
+	if hasProgram(root, qemu) && !hasProgram(root, "qemu-img") {
 		problems = append(problems, report.Check{Where: where, What: "qemu-img", Result: report.Warn, Found: "missing",
 			Breaks: "VMs cannot use images in the formats VMDK, VHD, VHDX, VDI and OVA",
 			Remedy: "install the package qemu-utils (qemu-img on RHEL)"})

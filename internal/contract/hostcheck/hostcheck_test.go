@@ -31,6 +31,8 @@ func TestMachine(t *testing.T) {
 		{files{selinux: "1"}, Docker{SELinux: true}, "SELinux: enforcing, and Docker has selinux-enabled"},
 		{files: files{"usr/bin/qemu-system-x86_64": ""}, want: "qemu-img: missing"},
 		{files: files{"usr/bin/qemu-system-x86_64": "", "usr/local/bin/qemu-img": ""}},
+		{files: files{"usr/libexec/qemu-kvm": ""}, want: "qemu: only at /usr/libexec/qemu-kvm"},
+		{files: files{"usr/libexec/qemu-kvm": "", "usr/local/bin/qemu-system-x86_64": "", "usr/bin/qemu-img": ""}},
 		{docker: Docker{LiveRestore: true}, want: "Docker's live-restore: on"},
 	} {
 		root := fstest.MapFS{}

@@ -30,6 +30,9 @@ type Parts struct {
 	Runc, Modprobe, Guest string
 }
 
+// RHELQemu is the only name of qemu on RHEL and its relatives.
+const RHELQemu = "/usr/libexec/qemu-kvm"
+
 // lookPath returns the path of the first program that exists, or "".
 func lookPath(names ...string) string {
 	for _, name := range names {
@@ -47,13 +50,14 @@ func Find(kernel, programs string) (p Parts, err error) {
 		return p, errors.New("it needs an x86-64 machine")
 	}
 	p = Parts{
-		Qemu: lookPath("qemu-system-x86_64", "/usr/bin/qemu-system-x86_64"),
+		Qemu: lookPath("qemu-system-x86_64", "/usr/bin/qemu-system-x86_64", RHELQemu),
 		Runc: lookPath("runc", "/usr/sbin/runc"), Modprobe: lookPath("modprobe", "/sbin/modprobe"),
 	}
 	p.Virtiofsd, p.Unfit = Virtiofsd(kernel)
 	p.Guest, err = shipped.FindGuest(programs)
 	for _, need := range [][3]string{
-		{p.Qemu, "qemu-system-x86_64", "qemu-system-x86"}, {p.Virtiofsd, "virtiofsd", "virtiofsd 1.5 or later"},
+		{p.Qemu, "qemu-system-x86_64", "qemu-system-x86 (qemu-kvm on RHEL)"},
+		{p.Virtiofsd, "virtiofsd", "virtiofsd 1.5 or later"},
 		{p.Runc, "runc", "runc"}, {p.Modprobe, "modprobe", "kmod"},
 	} {
 		if need[0] == "" {
