@@ -115,9 +115,10 @@ func (s *poolSummary) kvmLabel() string {
 
 // addResources sets capacity and allocatable to the sum of the ready clients.
 func (s *poolSummary) addResources(ready []nomadclients.ClientInfo, podsPerClient int) {
-	var mhz, freeMHz, mem, freeMem, disk, freeDisk int64
+	var mhz, freeMHz, mem, freeMem, disk, freeDisk, pods int64
 	devs := map[string]int64{}
 	for _, c := range ready {
+		pods += int64(c.MostPods(podsPerClient, 1)) // the agent has an allocation
 		mhz += c.MHz
 		freeMHz += max(0, c.MHz-c.ReservedMHz)
 		mem += c.MemoryMB
@@ -128,8 +129,8 @@ func (s *poolSummary) addResources(ready []nomadclients.ClientInfo, podsPerClien
 			devs[name] += n
 		}
 	}
-	s.capacity = s.resourceList(mhz, mem, disk, int64(podsPerClient*len(ready)), devs)
-	s.allocatable = s.resourceList(freeMHz, freeMem, freeDisk, int64(podsPerClient*len(ready)), devs)
+	s.capacity = s.resourceList(mhz, mem, disk, pods, devs)
+	s.allocatable = s.resourceList(freeMHz, freeMem, freeDisk, pods, devs)
 }
 
 // resourceList returns the amounts as Kubernetes resources. It converts MHz to cores with mhzPerCore. The CPU requests

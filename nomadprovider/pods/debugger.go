@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/invalidjob"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podview"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -186,7 +187,7 @@ func (dg *debugger) startEphemeral(
 	switch {
 	case created:
 		dg.status.RecordApproximations(p.Pod, id, result.Notes)
-	case jobs.Rejected(err):
+	case invalidjob.Is(err):
 		state = dg.failEphemeral(p.Pod, ec.Name, pass.ReasonJobRejected, "Nomad rejected the container's job: "+err.Error())
 		return state, dg.jobs.DeleteVariables(ctx, allocs.Job{ID: id, Namespace: namespace})
 	case err != nil:

@@ -20,6 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/clientmeta"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/invalidjob"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
@@ -136,7 +137,7 @@ func (sr *starter) start(ctx context.Context, p *pass.Pass) (time.Duration, erro
 	case created:
 		sr.status.Reach(p.Pod.UID, status.PodRegistered)
 		sr.deliverer.markProjected(p.Pod.UID, result.Items, refreshAfter)
-	case jobs.Rejected(err):
+	case invalidjob.Is(err):
 		return 0, sr.rejectJob(ctx, p, err)
 	case connect.Denied(err):
 		message := jobs.DeniedMessage(namespace, result.Job)

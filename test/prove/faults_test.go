@@ -67,8 +67,13 @@ var faults = map[string]fault{
 	"pull retry": {want: "a start after the failed pull", job: func(_ *api.Job, g *api.TaskGroup) {
 		g.RestartPolicy.Attempts = new(0)
 	}},
-	"pull messages":         reworded("Downloading image", "Fetching image"),
-	"dry run":               reworded("} != ", "} is not "),
+	"pull messages": reworded("Downloading image", "Fetching image"),
+	"dry run":       reworded("} != ", "} is not "),
+	"helper jobs": {want: "nomad-kubelet-hold", job: func(_ *api.Job, g *api.TaskGroup) {
+		if g.Tasks[0].Lifecycle != nil { // as a Nomad that wants a main task
+			g.Tasks = nil
+		}
+	}},
 	"invalid job":           reworded("occurred", "found"),
 	"invalid driver config": reworded("failed to parse config", "bad settings"),
 	"failed create":         reworded("failed to create container", "no container"),

@@ -32,6 +32,7 @@ var jobProbes = []probe{
 	{"pull retry", "a pod fails if Nomad is faster than the agent's pull", probePullRetry},
 	{"pull messages", "a pod shows an error while the agent pulls its image", probePullMessages},
 	{"dry run", "a claim gets no local volume, or gets it where its pod cannot run", probeDryRun},
+	{"helper jobs", "a pod loses its room or cannot grow, VMs are emulated, or a client with data is removed", probeHelperJobs},
 	{"invalid job", "a pod that Nomad refuses is submitted again and again", probeInvalidJob},
 	{"invalid driver config", "a waiting container has the wrong reason", probeInvalidConfig},
 	{"failed create", "a waiting container has the wrong reason", probeFailedCreate},

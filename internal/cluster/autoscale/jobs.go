@@ -57,3 +57,8 @@ var keeperSize = sync.OnceValue(func() size {
 	s.milliCPU, s.memoryMB, s.diskMB = 2*s.milliCPU, 2*s.memoryMB, 2*s.diskMB
 	return s
 })
+
+// Jobs returns those that protect the data of a client.
+func Jobs(cluster, client string, n translate.NodeProfile) []*api.Job {
+	return []*api.Job{keeperJob(cluster, client, n), guardJob(cluster, client, n)}
+}

@@ -216,7 +216,7 @@ func (s *Scaler) register(ctx context.Context, p Pool, client string) error {
 	defer s.keepers.registered.Store(true)
 	s.keepers.with(client, func(k *keeper) { k.registeredAt = time.Now() })
 	w := (&api.WriteOptions{Namespace: p.Config.Namespace}).WithContext(ctx)
-	for _, job := range []*api.Job{keeperJob(s.Cluster, client, p.Profile()), guardJob(s.Cluster, client, p.Profile())} {
+	for _, job := range Jobs(s.Cluster, client, p.Profile()) {
 		if _, _, err := s.Nomad.Jobs().Register(job, w); err != nil {
 			return err
 		}

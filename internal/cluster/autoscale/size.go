@@ -57,7 +57,8 @@ func newClientSize(n *config.VirtualNode) size {
 func clientSize(c nomadclients.ClientInfo, others nomadclients.Reserved, mhzPerCore, pods int) size {
 	return size{
 		milliCPU: (c.MHz - c.ReservedMHz - others.MHz) * 1000 / int64(max(1, mhzPerCore)),
-		memoryMB: c.MemoryMB - c.ReservedMemoryMB, diskMB: c.DiskMB - c.ReservedDiskMB, pods: int64(pods), devices: c.Devices,
+		memoryMB: c.MemoryMB - c.ReservedMemoryMB, diskMB: c.DiskMB - c.ReservedDiskMB, devices: c.Devices,
+		pods: int64(c.MostPods(pods, 1)), // the agent has an allocation
 	}.minus(size{memoryMB: others.MemoryMB, diskMB: others.DiskMB, devices: others.Devices})
 }
 

@@ -57,6 +57,8 @@ type ClientInfo struct {
 	Accelerator string
 	// HostVolumes maps the names of the client's host volumes to their paths.
 	HostVolumes map[string]string
+	// MaxAllocs is the client's node_max_allocs, from Nomad 1.10 on. 0 means no limit.
+	MaxAllocs int
 	// Class is the node class, and Meta is the metadata.
 	Class string
 	Meta  map[string]string
@@ -66,6 +68,14 @@ type ClientInfo struct {
 
 // Ready reports whether Nomad can place new allocations on the client.
 func (c ClientInfo) Ready() bool { return c.Status == api.NodeStatusReady && c.Eligible }
+
+// MostPods returns how many pods the client takes beside a number of other allocations.
+func (c ClientInfo) MostPods(podsPerClient, others int) int {
+	if c.MaxAllocs > 0 {
+		return max(min(podsPerClient, c.MaxAllocs-others), 0)
+	}
+	return podsPerClient
+}
 
 func clientInfo(n *api.Node) ClientInfo {
 	c := ClientInfo{
@@ -85,6 +95,7 @@ func clientInfo(n *api.Node) ClientInfo {
 		LacksRuntime: !slices.Contains(strings.Split(n.Attributes[translate.RuntimesAttribute], ","), runtimespec.Runtime),
 		QEMU:         isTrue(n.Attributes["driver.qemu"]),
 		Accelerator:  n.Meta[translate.AcceleratorMeta],
+		MaxAllocs:    n.NodeMaxAllocs,
 		Class:        n.NodeClass,
 		Meta:         n.Meta,
 		index:        n.ModifyIndex,

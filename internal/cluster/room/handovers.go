@@ -89,7 +89,7 @@ type allowance struct{ namespace, client string }
 
 func newHandovers(o Options, changed signal) *Handovers {
 	return &Handovers{
-		holder: holder{o.Nomad, o.Cluster, o.Usage, o.Log}, fleet: o.Fleet, unbound: o.Caches.UnboundPods,
+		holder: holder{o.Nomad, o.Cluster, o.Usage, o.Log, o.Recorder}, fleet: o.Fleet, unbound: o.Caches.UnboundPods,
 		wake: newSignal(), changed: changed, asked: utilcache.NewExpiring(), allowances: utilcache.NewExpiring(),
 		holds: map[string]*hold{}, secured: map[string]time.Time{},
 	}

@@ -14,9 +14,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/tools/record"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/invalidjob"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/jobsize"
@@ -44,6 +47,8 @@ type hold struct {
 	// used is true while the client has handovers, or a job must be purged.
 	used   bool
 	pieces []*piece
+	// refused is true once Nomad has called a job of this hold invalid.
+	refused bool
 }
 
 // piece is one job of a hold.
@@ -59,17 +64,26 @@ type holder struct {
 	cluster string
 	usage   *nomadclients.Usage
 	log     hclog.Logger
+	events  record.EventRecorder
+}
+
+// HoldJob returns one job of a hold, for dev prove.
+func HoldJob(cluster string, c nomadclients.ClientInfo, n *translate.NodeProfile) *api.Job {
+	return holder{cluster: cluster}.job(c, n, minDiskMB)
 }
 
 // job returns a job that starts nothing, and ends by itself: its image does not exist, and Nomad tries it only twice.
-// Nomad 1.6 counts no CPU and memory for a poststart task, so the job also fits on a client that is exactly full.
+// Servers before 1.9 count no CPU and memory for a poststart task, so the job also fits on a client that is exactly full.
+// From 2.0.6 on, they refuse a group without a main task.
 func (r holder) job(c nomadclients.ClientInfo, n *translate.NodeProfile, diskMB int64) *api.Job {
 	task := smallTask(translate.DriverDocker, jobsize.Size{})
 	task.Config = map[string]any{"image": inputs.Placeholder + "-hold", "image_pull_timeout": "2s", "auth_soft_fail": true}
 	if !slices.Contains(c.Drivers, translate.DriverDocker) {
 		task.Driver, task.Config = translate.DriverMock, map[string]any{"run_for": holdLife.String()}
 	}
-	task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPoststart}
+	if servers := cmp.Or(n.NomadServers, n.Nomad); servers != "" && translate.OlderNomad(servers, "1.9.0") {
+		task.Lifecycle = &api.TaskLifecycle{Hook: api.TaskLifecycleHookPoststart}
+	}
 	task.RestartPolicy = &api.RestartPolicy{
 		Attempts: new(1), Delay: new(holdLife), Interval: new(time.Hour), Mode: new(api.RestartPolicyModeFail),
 	}
@@ -93,9 +107,18 @@ func (r holder) fitsTwice(ctx context.Context, c nomadclients.ClientInfo, h *han
 // adjust makes a client's hold fit its handovers. It reports whether there is nothing more to wait for.
 func (r holder) adjust(ctx context.Context, k *hold, c nomadclients.ClientInfo, open []handover) (done bool) {
 	var err error
-	if len(open) > 0 {
-		done, err = r.place(ctx, k, c, open)
-	} else {
+	switch {
+	case len(open) > 0 && k.refused:
+		done = true
+	case len(open) > 0:
+		if done, err = r.place(ctx, k, c, open); invalidjob.Is(err) {
+			k.refused, done = true, true
+			for _, h := range open {
+				r.events.Eventf(h.like.Pod, corev1.EventTypeWarning, "FailedHold",
+					"Nomad refuses the job that keeps the room on client %s, so another job can take it: %.500v", c.Name, err)
+			}
+		}
+	default:
 		k.pieces = slices.DeleteFunc(k.pieces, func(p *piece) bool {
 			err = r.purge(ctx, p.namespace, p.id)
 			return err == nil || time.Since(p.at) > 2*holdLife

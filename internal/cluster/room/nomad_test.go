@@ -57,7 +57,7 @@ func newLab(t *testing.T, sees string) *lab {
 		return l.usage.Synced() && clients.Synced() && slices.Contains(clients.List()[0].Drivers, translate.DriverMock)
 	})
 	l.client, l.profile = clients.List()[0], profileOf("n")
-	l.client.Drivers, l.profile.Client = nil, l.client.ID
+	l.client.Drivers, l.profile.Client, l.profile.NomadServers = nil, l.client.ID, l.client.NomadVersion
 	_, err := l.nomad.Namespaces().Register(&api.Namespace{Name: "others"}, nil)
 	l.must(err)
 	return l
@@ -263,7 +263,7 @@ func TestVictimsOnClientThatIsExactlyFull(t *testing.T) {
 
 func TestHoldLetsOnlyTheHeirIn(t *testing.T) {
 	l := newLab(t, "*")
-	r := holder{l.nomad, "c", l.usage, hclog.New(&hclog.LoggerOptions{Output: t.Output()})}
+	r := holder{l.nomad, "c", l.usage, hclog.New(&hclog.LoggerOptions{Output: t.Output()}), nil}
 	p := sized("db", 1000, 0)
 	old, small := l.submit(l.jobOf(p)), l.submit(l.other("small", 1, 10))
 	l.submit(l.other("filler", 1, 990))
@@ -312,7 +312,7 @@ func TestHoldDeletesNoFilesOfEndedJobs(t *testing.T) {
 	}
 	l.await("the job has files", func() bool { return read() == nil })
 	l.stop(job)
-	r, k := holder{l.nomad, "c", l.usage, hclog.New(&hclog.LoggerOptions{Output: t.Output()})}, &hold{}
+	r, k := holder{l.nomad, "c", l.usage, hclog.New(&hclog.LoggerOptions{Output: t.Output()}), nil}, &hold{}
 	for _, disk := range []string{"0", "150Mi"} { // the second round also renews the hold
 		heir := sized("db", 100, 0)
 		heir.Spec.Containers[0].Resources.Requests[corev1.ResourceEphemeralStorage] = resource.MustParse(disk)

@@ -91,8 +91,9 @@ func (o *Offers) update(w *world, open []handover) {
 	defer o.mu.Unlock()
 	for at, a := range all {
 		n, profile := o.ofLocked(at.profile.Name), &at.profile
+		pods := at.client.MostPods(profile.PodsPerClient, at.allocations-len(at.tenants))
 		n.now = offer{
-			amounts: a.atMost(amountsOf(at.total, int64(profile.PodsPerClient), profile)).atLeast(amounts{}),
+			amounts: a.atMost(amountsOf(at.total, int64(pods), profile)).atLeast(amounts{}),
 			client:  profile.Client, devices: at.total.Minus(at.others).Devices,
 			others: amountsOf(at.others, 0, profile), left: amountsOf(at.left, 0, profile),
 		}

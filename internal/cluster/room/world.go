@@ -47,6 +47,8 @@ type place struct {
 	// total is what the client has for jobs. others is what is reserved for anything but the tenants, and free is the rest.
 	total, others, free jobsize.Size
 	tenants             []tenant
+	// allocations is their number, without holds.
+	allocations int
 	// byPod is the result of [sumByPod].
 	byPod map[types.UID]jobsize.Size
 	// On the Node of a client, arriving has the unplaced pods that fit, and left is what they leave of free. surplus has
@@ -149,7 +151,13 @@ func (w *world) add(n *node, pods []*pod, clients []nomadclients.ClientInfo, on 
 		unplaced[p.UID], n.bound = p, n.bound.plus(p.requests)
 	}
 	for _, c := range clients {
-		at := &place{node: n, client: c, total: totalOf(c), free: totalOf(c), byPod: sumByPod(on(c.ID))}
+		allocs := on(c.ID)
+		at := &place{node: n, client: c, total: totalOf(c), free: totalOf(c), byPod: sumByPod(allocs)}
+		for _, a := range allocs {
+			if !nomadclients.IsHold(a.Job) {
+				at.allocations++
+			}
+		}
 		for uid, size := range at.byPod {
 			at.free = at.free.Minus(size)
 			if p := unplaced[uid]; p == nil {

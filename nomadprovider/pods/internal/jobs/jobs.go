@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -67,18 +65,6 @@ func (j *Jobs) Register(
 		CreateIndex: resp.JobModifyIndex, ModifyIndex: resp.JobModifyIndex, Admission: job.Meta[admission.Meta],
 	})
 	return true, nil
-}
-
-// Rejected reports whether Nomad found the job invalid. Other errors are temporary.
-func Rejected(err error) bool {
-	var r api.UnexpectedResponseError
-	if !errors.As(err, &r) || !r.HasStatusCode() {
-		return false
-	}
-	if r.StatusCode() == http.StatusBadRequest {
-		return true
-	}
-	return r.StatusCode() == http.StatusInternalServerError && assume.InvalidJob.In(r.Body())
 }
 
 // DeniedMessage says what the token needs for a job. Nomad's answer does not name the missing permission.
