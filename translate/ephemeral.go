@@ -101,7 +101,9 @@ func (b *builder) newEphemeralJob(c *container, alloc *api.Allocation) {
 	b.newSideJob(c.Name, "Ephemeral container of ", alloc.NodeID)
 	b.job.Type = new(api.JobTypeBatch)
 	b.job.Update, b.group.Update, b.group.Migrate = nil, nil, nil
-	if d := b.dns(); d != nil {
+	if d := b.dns(); runtimeResolves(&b.in) {
+		b.resolver = resolverLines(d)
+	} else if d != nil {
 		// Set the DNS configuration, so that Nomad writes resolv.conf for the task.
 		b.group.Networks = []*api.NetworkResource{{Mode: "host", DNS: d}}
 	}

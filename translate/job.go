@@ -26,6 +26,8 @@ type builder struct {
 	runtime Runtime
 	job     *api.Job
 	group   *api.TaskGroup
+	// resolver is [runtimespec.Container.Resolver].
+	resolver string
 
 	items     items // references to the values that go into the job's Nomad Variable
 	fileItems items // references to the values that go into [Files]

@@ -51,7 +51,8 @@ func TestWhoMakesTheNetwork(t *testing.T) {
 		// mode is the group's. withUsers is in the rejection of hostUsers: false, or empty.
 		mode, withUsers string
 	}{
-		"plain":            {mode: "host"},
+		"plain":            {},
+		"fifth agent":      {node: func(n *NodeProfile) { n.Agent = agentversion.Namespaces }, mode: "host"},
 		"old agent":        {node: oldAgent, mode: "cni/netbridge"},
 		"unfit client":     {node: func(n *NodeProfile) { n.PauseContainers = true }, mode: "cni/netbridge"},
 		"bridge":           {node: func(n *NodeProfile) { n.Network = "" }, mode: "bridge", withUsers: "requires the pod network"},
@@ -70,8 +71,17 @@ func TestWhoMakesTheNetwork(t *testing.T) {
 			}
 			group := result.Job.TaskGroups[0]
 			own := group.Tasks[0].Config["network_mode"] == "none"
-			if mode := group.Networks[0].Mode; mode != c.mode || own != (mode == "host") || own != (JobLayout(result.Job.Meta) == 3) {
+			mode, agent := "", ">= 7"
+			if len(group.Networks) > 0 {
+				mode = group.Networks[0].Mode
+			} else if spec := group.Tasks[0].Env[runtimespec.Variable]; !strings.Contains(spec, `nameserver 10.96.0.10\n`) {
+				t.Errorf("the runtime gets no name server: %s", spec)
+			}
+			if mode != c.mode || own != (mode == "host" || mode == "") || own != (JobLayout(result.Job.Meta) == 3) {
 				t.Errorf("got the mode %s, the task %v and the metadata %v, want %s", mode, group.Tasks[0].Config, result.Job.Meta, c.mode)
+			}
+			if in.Node.Agent == agentversion.Current {
+				agent = ">= 8"
 			}
 			pod.Spec.HostUsers = new(false)
 			in.Layout = Layout(pod, &in.Node)
@@ -88,7 +98,7 @@ func TestWhoMakesTheNetwork(t *testing.T) {
 			for _, k := range result.Job.Constraints {
 				constraints[k.LTarget] = k.RTarget
 			}
-			if constraints["${meta."+podns.UsersMeta+"}"] != podns.UsersReady || constraints["${meta."+AgentMeta+"}"] != ">= 7" ||
+			if constraints["${meta."+podns.UsersMeta+"}"] != podns.UsersReady || constraints["${meta."+AgentMeta+"}"] != agent ||
 				result.Files.Containers[0].Namespaces != podns.Users {
 				t.Errorf("got the constraints %v and the inputs %+v, want a user namespace on a current client", constraints,
 					result.Files.Containers[0])

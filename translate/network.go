@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/clientegress"
 )
 
@@ -40,11 +41,37 @@ func (b *builder) network() {
 		b.requireNetbridge()
 	}
 	b.hostPorts(n)
-	n.DNS = b.dns()
+	if n.DNS = b.dns(); runtimeResolves(&b.in) {
+		b.resolver, n.DNS = resolverLines(n.DNS), nil
+	}
 	if b.runtime.Driver == DriverDocker && byNomad {
 		n.Hostname = b.hostname()
 	}
 	b.group.Networks = []*api.NetworkResource{n}
+}
+
+// runtimeResolves reports whether the name servers go to the runtime. A pod without a pause container then needs no
+// network in its job. That would have the mode host, which a Nomad namespace can forbid.
+func runtimeResolves(in *Inputs) bool {
+	agent := agentversion.Version(cmp.Or(in.Node.Agent, in.Node.NewestAgent))
+	return in.Layout >= layoutNamespaces && !agent.Lacks(agentversion.Resolver)
+}
+
+// resolverLines returns [runtimespec.Container.Resolver].
+func resolverLines(d *api.DNSConfig) (lines string) {
+	if d == nil {
+		return ""
+	}
+	if len(d.Searches) > 0 {
+		lines = "search " + strings.Join(d.Searches, " ") + "\n"
+	}
+	for _, server := range d.Servers {
+		lines += "nameserver " + server + "\n"
+	}
+	if len(d.Options) > 0 {
+		lines += "options " + strings.Join(d.Options, " ") + "\n"
+	}
+	return lines
 }
 
 // requireNetbridge restricts a pod on the pod network to clients whose metadata says that netbridge is ready.

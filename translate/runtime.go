@@ -47,7 +47,7 @@ func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = b.dockerRuntime()
 	c.runtimeSpec.Log, c.runtimeSpec.Offline = b.logName(c), b.ownKernel() && b.offline()
 	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
-	c.runtimeSpec.Mounts = len(b.awaited) > 0
+	c.runtimeSpec.Mounts, c.runtimeSpec.Resolver = len(b.awaited) > 0, b.resolver
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
 	}
@@ -69,7 +69,9 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.agentNamespaces() != "" {
+	if b.resolver != "" {
+		versions = ">= " + strconv.Itoa(agentversion.Resolver)
+	} else if b.agentNamespaces() != "" {
 		versions = ">= " + strconv.Itoa(agentversion.Namespaces)
 	} else if b.ownKernel() {
 		versions = ">= " + strconv.Itoa(agentversion.PodKernels)

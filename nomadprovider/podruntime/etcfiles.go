@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -51,7 +52,7 @@ func shareEtc(
 	}
 	if from := sources[resolvConf]; from != "" {
 		to := filepath.Join(dir, "resolv.conf")
-		if err := copyOnce(from, to); err != nil {
+		if err := copyOnce(from, to, want.Resolver); err != nil {
 			return nil, err
 		}
 		mounts = append(mounts, bind(to, resolvConf, readOnly))
@@ -85,8 +86,22 @@ func hostsText(want *runtimespec.Container, pod *pod, file string) (string, erro
 	return "# Kubernetes-managed hosts file (host network).\n" + text + want.HostAliases, err
 }
 
-// copyOnce copies a file, unless the copy exists. Containers that start at the same time get the same copy.
-func copyOnce(from, to string) error {
+// withResolver returns a resolv.conf with the lines of [runtimespec.Container.Resolver].
+func withResolver(text, own string) (kept string) {
+	if own == "" {
+		return text
+	}
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); len(words) > 1 && slices.Contains([]string{"search", "nameserver", "options"}, words[0]) &&
+			!strings.Contains("\n"+own, "\n"+words[0]+" ") {
+			kept += strings.Join(words, " ") + "\n"
+		}
+	}
+	return kept + own
+}
+
+// copyOnce copies a resolv.conf, unless the copy exists. Containers that start at the same time get the same copy.
+func copyOnce(from, to, resolver string) error {
 	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -99,7 +114,7 @@ func copyOnce(from, to string) error {
 		return err
 	}
 	defer os.Remove(next.Name())
-	_, err = next.WriteString(text)
+	_, err = next.WriteString(withResolver(text, resolver))
 	if err := errors.Join(err, next.Chmod(0o644), next.Close()); err != nil {
 		return err
 	}

@@ -99,6 +99,8 @@ type Container struct {
 	Message string `json:"message,omitempty"`
 	// Hosts is the content of /etc/hosts. If it is empty, the pod gets a copy of the client's file.
 	Hosts string `json:"hosts,omitempty"`
+	// Resolver has lines of /etc/resolv.conf. They replace those of Docker's file that begin with the same word.
+	Resolver string `json:"resolver,omitempty"`
 	// HostAliases is the text that follows that copy.
 	HostAliases string `json:"hostAliases,omitempty"`
 	// Processes is the maximum number of the container's processes and threads, or 0 for no limit.
