@@ -13,7 +13,7 @@ import (
 )
 
 // newBrokenVM returns a qemu in the state that only KVM causes. It gets there by a migration, which has the name of the
-// state in a field of 100 bytes. make test-kvm has a guest that causes it.
+// state in a field of 100 bytes.
 func newBrokenVM(t *testing.T) (*testVM, *exec.Cmd) {
 	stream, claim := t.TempDir()+"/stream", t.TempDir()
 	migrate := func(args, command, uri string, want monitor.Status) (*testVM, *exec.Cmd) {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The clock of a VM pod returns to the client's from both sides. make test-kvm changes the client's instead.
+// The clock of a VM pod returns to the client's from both sides.
 //
 //test:lane test-vm-pods
 func TestKernelFollowsClock(t *testing.T) {
