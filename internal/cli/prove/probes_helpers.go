@@ -27,6 +27,7 @@ func probeHelperJobs(ctx context.Context, t *trial) error {
 		kind := *spec.ID
 		spec.ID, spec.Name = &t.name, &t.name
 		err := (&job{trial: t, spec: spec}).submit(ctx)
+		// If the job stays, the next one fails to register, or the end of the probe purges it.
 		_, _, _ = t.nomad.Jobs().DeregisterOpts(t.name, &api.DeregisterOptions{Purge: true, NoShutdownDelay: true}, write(ctx))
 		if err != nil {
 			return fmt.Errorf("job %s: %w", kind, err)
