@@ -206,7 +206,9 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 	}
 
 	defer metrics.RegisterGauges(leaderGauges{nodes, clients, agentConns, ctrl}.collect)()
-	vms := accelerator.Finder{Nomad: p.Nomad, Clients: clients, Cluster: p.Cluster, Log: p.Log.Named("accelerator")}
+	vms := accelerator.Finder{
+		Nomad: p.Nomad, Clients: clients, Agents: agents.KVM(agentConns), Cluster: p.Cluster, Log: p.Log.Named("accelerator"),
+	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { clients.Run(ctx); return nil })
 	g.Go(func() error { agentConns.Run(ctx); return nil })

@@ -132,14 +132,10 @@ func (b *builder) vm(c *container) {
 		b.vmSavedMachineType())
 }
 
-// vmAccelerator chooses between KVM and emulation (TCG). The first rule that applies wins:
-//   - If virtualNodes[].runtimes sets an accelerator, the VM uses it.
-//   - If no client is known to have KVM, the VM uses TCG.
-//   - Otherwise, the VM uses the value in its client's metadata ([AcceleratorMeta]), and runs only on clients that have
-//     this metadata.
+// vmAccelerator chooses between KVM and emulation (TCG). Unless virtualNodes[].runtimes sets an accelerator, the VM has
+// that of its client ([AcceleratorMeta]), and waits for a client whose accelerator is known.
 func (b *builder) vmAccelerator(c *container) {
-	c.config["accelerator"] = AcceleratorTCG
-	if _, given := b.runtime.Config["accelerator"]; given || !b.in.Node.KVM {
+	if _, given := b.runtime.Config["accelerator"]; given {
 		return
 	}
 	c.config["accelerator"] = "${meta." + AcceleratorMeta + "}"

@@ -138,7 +138,8 @@ type Runtime struct {
 	Sandbox bool `json:"sandbox,omitempty"`
 	// VMPod runs the containers of each pod in one VM (docs/pods/vm-pods.md). It requires the driver docker.
 	VMPod bool `json:"vmPod,omitempty"`
-	// AllowEmulation lets the pods of vmPod run on clients without KVM. That is slow, and no security boundary.
+	// AllowEmulation lets the pods of vmPod, and VMs that take the place of a sandbox, run on clients without KVM. That
+	// is slow, and no security boundary.
 	AllowEmulation bool `json:"allowEmulation,omitempty"`
 	// KernelRights allows added capabilities and Unconfined with sandbox or vmPod, and with vmPod also privileged and all
 	// sysctls. They hold only in the pod's own kernel. Default: defaultKernelRights.
@@ -182,7 +183,7 @@ type NodeProfile struct {
 	PodsPerClient int
 	// ProcessLimit is the maximum number of processes and threads in a container. 0 or less means no limit.
 	ProcessLimit int64
-	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]).
+	// KVM is true if at least one client of the pool runs VMs with KVM ([AcceleratorMeta]). No job depends on it.
 	KVM bool
 	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.
 	NetworkPolicies bool

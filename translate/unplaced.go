@@ -40,6 +40,8 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		}
 		if strings.HasSuffix(k, AcceleratorMeta+"} = "+AcceleratorKVM) {
 			what += " (they lack KVM)"
+		} else if strings.Contains(k, AcceleratorMeta+"} regexp") {
+			what += " (their test of KVM has no result yet: kubectl nomad status has the cause)"
 		}
 		if strings.Contains(k, podmount.Attribute) && strings.HasSuffix(k, " "+podmount.NFSDriver) {
 			what += " (they lack mount.nfs: install nfs-common or nfs-utils there)"

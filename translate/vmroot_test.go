@@ -50,6 +50,9 @@ func machinesOf(t *testing.T, attribute string) string {
 				args[i] = onClient(t, arg, "11.2.0", nil)
 			}
 		}
+		if task.Config["accelerator"] == "${meta."+AcceleratorMeta+"}" { // the client fills it in
+			task.Config["accelerator"] = AcceleratorTCG
+		}
 		// Nomad makes further arguments from the task's memory and configuration.
 		fmt.Fprintf(&out, "definition: %d\nguest: %s\nmemory: %d\n", s.Definition, s.Guest, *task.Resources.MemoryMB)
 		for _, key := range sortedKeys(task.Config) {

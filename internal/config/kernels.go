@@ -36,8 +36,8 @@ func (n *VirtualNode) validateKernels(at string, bad func(string, ...any)) {
 			bad("%s.vmPod: requires the driver docker, not %q", field, r.Driver)
 		case r.VMPod && r.Sandbox:
 			bad("%s: a pod has one kernel: remove sandbox or vmPod", field)
-		case r.AllowEmulation && !r.VMPod:
-			bad("%s.allowEmulation: requires vmPod: true", field)
+		case r.AllowEmulation && !r.VMPod && r.Driver != translate.DriverQemu:
+			bad("%s.allowEmulation: requires vmPod: true, or the driver qemu", field)
 		case r.KernelRights != nil && !r.VMPod && !r.Sandbox:
 			bad("%s.kernelRights: requires sandbox: true or vmPod: true. For other pods, use hostAccess", field)
 		}

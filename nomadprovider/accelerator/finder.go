@@ -2,23 +2,38 @@ package accelerator
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/nomad/api"
+	"k8s.io/client-go/util/workqueue"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/invalidjob"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// retryInterval is the minimum time before a client is tested again, if its last test gave no result.
-const retryInterval = 10 * time.Minute
+const (
+	// A test without a result is repeated after a time that doubles between these.
+	firstRetry, lastRetry = 10 * time.Second, 10 * time.Minute
+	// resultDelay is how long a client can take to tell Nomad's servers of its new metadata.
+	resultDelay = 20 * time.Second
+	// atOnce is the number of clients under test. A full one has its turn for [startTimeout].
+	atOnce = 8
+)
 
-// Finder finds the Nomad clients on which KVM works. It tests one client at a time.
+// Finder finds the Nomad clients on which KVM works.
 type Finder struct {
 	Nomad   *api.Client
 	Clients *nomadclients.Clients
+	// Agents say when a client needs another test.
+	Agents kvmtest.Agents
 	// Cluster is the ID of the Kubernetes cluster.
 	Cluster string
 	// Pools selects the clients on which to test KVM.
@@ -34,68 +49,137 @@ type Pool struct {
 	Contains func(nomadclients.ClientInfo) bool
 }
 
-// Run tests each client whose accelerator is unknown. It returns when ctx ends or when the Nomad token
-// lacks a permission for the test.
+// Run tests each client whose accelerator is unknown or may have changed. It returns when ctx ends.
 func (f *Finder) Run(ctx context.Context) {
-	changed, stop := f.Clients.Subscribe()
+	clientsChanged, stop := f.Clients.Subscribe()
 	defer stop()
-	tested := map[string]time.Time{}
+	var running sync.WaitGroup
+	defer running.Wait()
+	testing := 0
+	retries := workqueue.NewTypedItemExponentialFailureRateLimiter[string](firstRetry, lastRetry)
+	// pausedUntil has each client that is under test, or was lately. It is zero during the test.
+	pausedUntil := map[string]time.Time{}
+	type pause struct {
+		client string
+		length time.Duration
+	}
+	ended := make(chan pause, atOnce)
 	for {
-		for _, c := range f.Clients.List() {
-			if ctx.Err() != nil {
-				return
+		_, _, agentsChanged := f.Agents.State("")
+		var next <-chan time.Time
+		for id, until := range pausedUntil {
+			if !until.IsZero() && time.Now().After(until) {
+				delete(pausedUntil, id)
+			} else {
+				next = time.After(firstRetry / 2)
 			}
-			namespace, ok := f.namespace(c)
-			if !ok || time.Since(tested[c.ID]) < retryInterval {
+		}
+		for _, c := range f.Clients.List() {
+			t, due := f.testOf(c)
+			if _, paused := pausedUntil[c.ID]; paused || !due || testing == atOnce {
 				continue
 			}
-			tested[c.ID] = time.Now()
-			if !f.testClient(ctx, c, namespace) {
-				return
-			}
+			testing++
+			pausedUntil[c.ID] = time.Time{}
+			running.Go(func() {
+				if err := t.run(ctx); err != nil && ctx.Err() == nil {
+					f.Log.Warn("testing KVM on a client failed", "client", c.Name, "error", err)
+					ended <- pause{c.ID, retries.When(c.ID)}
+					return
+				}
+				retries.Forget(c.ID)
+				ended <- pause{c.ID, resultDelay}
+			})
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-changed:
-		case <-time.After(retryInterval / 10):
+		case p := <-ended:
+			testing--
+			pausedUntil[p.client] = time.Now().Add(p.length)
+		case <-clientsChanged:
+		case <-agentsChanged:
+		case <-next:
 		}
 	}
 }
 
-// namespace returns the Nomad namespace for a client's test job. It returns false if the client needs no test. A client
-// needs a test if it belongs to one of f.Pools, has qemu, and has no result yet. Only amd64 clients are tested, because
-// the test guest needs a PC BIOS.
-func (f *Finder) namespace(c nomadclients.ClientInfo) (name string, ok bool) {
-	if !c.QEMU || c.Accelerator != "" || c.Arch != "amd64" {
-		return "", false
+// testOf returns the test that a client needs. It must belong to one of f.Pools, and have qemu and the agent.
+func (f *Finder) testOf(c nomadclients.ClientInfo) (t test, due bool) {
+	state, connected, _ := f.Agents.State(c.ID)
+	if !c.QEMU || !connected || !kvmtest.In(c.Meta).Due(c.Accelerator, state) {
+		return t, false
 	}
 	for _, p := range f.Pools {
 		if p.Contains(c) {
-			return p.Namespace, true
+			return test{f, c, p.Namespace, state}, true
 		}
 	}
-	return "", false
+	return t, false
 }
 
-// testClient tests KVM on a client and stores the result. It returns false if the Nomad token lacks a permission, so
-// that the caller stops testing.
-func (f *Finder) testClient(ctx context.Context, c nomadclients.ClientInfo, namespace string) bool {
-	works, err := Supports(ctx, f.Nomad, f.Cluster, namespace, c.ID, c.Pool, translate.AcceleratorKVM)
-	if err == nil {
-		err = store(ctx, f.Nomad, c.ID, works)
+// A test finds the accelerator of one client.
+type test struct {
+	*Finder
+	client           nomadclients.ClientInfo
+	namespace, state string
+}
+
+// run stores the result. Only a guest that fails with KVM and works with emulation proves that the client lacks KVM.
+func (t test) run(ctx context.Context) error {
+	r := kvmtest.Record{Result: translate.AcceleratorTCG, State: t.state}
+	if t.client.Arch != "amd64" {
+		r.Error = "VMs are x86-64, but the client is not"
+		return t.store(ctx, r)
 	}
-	switch {
-	case ctx.Err() != nil:
-	case connect.Denied(err):
-		f.Log.Info("cannot test KVM on clients, using tcg: allow the Nomad token to submit jobs and to write client "+
-			"metadata (node write), or set metadata "+translate.AcceleratorMeta+" in the configuration of the clients",
-			"error", err)
-		return false
-	case err != nil:
-		f.Log.Warn("testing KVM on a client failed", "client", c.Name, "error", err)
-	default:
-		f.Log.Info("tested KVM on a client", "client", c.Name, "works", works)
+	var err error
+	if r.Error, err = t.try(ctx, translate.AcceleratorKVM); err != nil {
+		if invalidjob.Is(err) && t.client.Accelerator == "" { // no VM waits for a test that is impossible
+			r.State, r.Error = "", "Nomad refuses the job of the test: "+oneLine(err.Error())
+			err = errors.Join(err, t.store(ctx, r))
+		}
+		return err
+	} else if r.Error == "" {
+		r.Result = translate.AcceleratorKVM
+		return t.store(ctx, r)
 	}
-	return true
+	failure, err := t.try(ctx, translate.AcceleratorTCG)
+	if err != nil {
+		return err
+	} else if failure == "" {
+		return t.store(ctx, r)
+	}
+	r = kvmtest.In(t.client.Meta) // the test stays due
+	r.Error, r.Broken = failure, true
+	return errors.Join(errors.New("qemu runs no guest: "+failure), t.store(ctx, r))
+}
+
+// try returns why the guest has failed with an accelerator, or "".
+func (t test) try(ctx context.Context, accelerator string) (failure string, err error) {
+	g := guest{t.Nomad, t.Cluster, t.namespace, t.client.ID, t.client.Pool, accelerator}
+	failure, err = g.run(ctx, func(allocation string) string {
+		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+		defer cancel()
+		return t.Agents.Output(ctx, t.client.ID, allocation)
+	})
+	return oneLine(failure), err
+}
+
+// oneLine makes a text fit into a client's metadata.
+func oneLine(text string) string {
+	return fmt.Sprintf("%.300s", printable.Line(strings.Join(strings.Fields(text), " ")))
+}
+
+// store writes a record into the client's metadata, and its result unless that is an earlier one.
+func (t test) store(ctx context.Context, r kvmtest.Record) error {
+	meta := map[string]*string{kvmtest.Meta: new(r.String())}
+	if !r.Broken {
+		meta[translate.AcceleratorMeta] = &r.Result
+		t.Log.Info("tested KVM on a client", "client", t.client.Name, "works", r.Error == "", "cause", r.Error)
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	_, err := t.Nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: t.client.ID, Meta: meta},
+		(&api.QueryOptions{}).WithContext(ctx))
+	return err
 }

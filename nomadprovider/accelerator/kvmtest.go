@@ -5,17 +5,17 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/allocgc"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const (
-	// taskName is the only task of the test job.
-	taskName = "guest"
 	// startTimeout is how long Nomad may take to place and start the job.
 	startTimeout = 2 * time.Minute
 	// guestTimeout is how long the guest may run before it counts as hanging. A working guest needs less than a
@@ -74,7 +74,7 @@ func bootSector() []byte {
 func job(id, namespace, client, pool, accelerator string) *api.Job {
 	never := &api.RestartPolicy{Attempts: new(0), Mode: new("fail")}
 	task := &api.Task{
-		Name:   taskName,
+		Name:   kvmtest.Task,
 		Driver: translate.DriverQemu,
 		Config: map[string]any{"image_path": "local/boot.img", "accelerator": accelerator},
 		Templates: []*api.Template{{
@@ -84,7 +84,7 @@ func job(id, namespace, client, pool, accelerator string) *api.Job {
 		}},
 		// The qemu driver requires at least 128 MiB (drivers/qemu/driver.go).
 		Resources:     &api.Resources{CPU: new(100), MemoryMB: new(128)},
-		LogConfig:     &api.LogConfig{Disabled: new(true), MaxFiles: new(1), MaxFileSizeMB: new(1)},
+		LogConfig:     &api.LogConfig{MaxFiles: new(1), MaxFileSizeMB: new(1)},
 		RestartPolicy: never,
 	}
 	return &api.Job{
@@ -106,75 +106,89 @@ func JobIDPrefix(cluster string) string { return "nomad-kubelet-vm-test-" + clus
 // the VM ran successfully. An error means that the result is unknown.
 func Supports(ctx context.Context, nomad *api.Client, cluster, namespace, client, pool, accelerator string) (
 	works bool, err error) {
-	id := JobIDPrefix(cluster) + accelerator + "-" + client
+	failure, err := guest{nomad, cluster, namespace, client, pool, accelerator}.run(ctx, func(string) string { return "" })
+	return failure == "" && err == nil, err
+}
+
+// guest is one run of the test VM.
+type guest struct {
+	nomad                                         *api.Client
+	cluster, namespace, client, pool, accelerator string
+}
+
+// run returns why the VM has failed, or "". output returns what qemu has printed in an allocation.
+func (g guest) run(ctx context.Context, output func(allocation string) string) (failure string, err error) {
+	id := JobIDPrefix(g.cluster) + g.accelerator + "-" + g.client
 	// Do not cancel write requests when ctx ends. After a canceled registration, Nomad might still create the job, and
 	// nobody would delete it.
 	write := func(request func(*api.WriteOptions) error) error {
 		ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 		defer stop()
-		return request((&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
+		return request((&api.WriteOptions{Namespace: g.namespace}).WithContext(ctx))
 	}
 	if err := write(func(w *api.WriteOptions) error {
-		_, _, err := nomad.Jobs().Register(job(id, namespace, client, pool, accelerator), w)
+		_, _, err := g.nomad.Jobs().Register(job(id, g.namespace, g.client, g.pool, g.accelerator), w)
 		return err
 	}); err != nil {
-		return false, fmt.Errorf("register job %s: %w", id, err)
+		return "", fmt.Errorf("register job %s: %w", id, err)
 	}
-	works, err = wait(ctx, nomad, namespace, id)
-	return works, errors.Join(err, write(func(w *api.WriteOptions) error {
-		if _, _, err := nomad.Jobs().Deregister(id, true, w); err != nil {
+	allocation, failure, err := wait(ctx, g.nomad, g.namespace, id)
+	if failure != "" {
+		failure = strings.TrimSuffix(failure+": "+output(allocation), ": ")
+	}
+	return failure, errors.Join(err, write(func(w *api.WriteOptions) error {
+		if _, _, err := g.nomad.Jobs().Deregister(id, true, w); err != nil {
 			return fmt.Errorf("remove job %s: %w", id, err)
 		}
 		if ctx.Err() == nil {
-			_ = allocgc.Stopped(w.Context(), nomad, namespace, id) // after an error, Nomad deletes the allocation later
+			_ = allocgc.Stopped(w.Context(), g.nomad, g.namespace, id) // after an error, Nomad deletes the allocation later
 		}
 		return nil
 	}))
 }
 
-// wait waits until the Nomad job of the test VM ends. It reports whether the VM ran successfully.
-func wait(ctx context.Context, nomad *api.Client, namespace, id string) (bool, error) {
-	deadline, started := time.Now().Add(startTimeout), false
+// wait waits until the Nomad job of the test VM ends. If the VM has failed, it returns the allocation and the cause.
+func wait(ctx context.Context, nomad *api.Client, namespace, id string) (allocation, failure string, _ error) {
+	deadline := time.Now().Add(startTimeout)
 	q := &api.QueryOptions{Namespace: namespace}
 	for {
 		left := time.Until(deadline)
 		switch {
-		case left <= 0 && started:
-			return false, nil // the guest hangs
+		case left <= 0 && allocation != "":
+			return allocation, "the guest hangs", nil
 		case left <= 0:
-			return false, errNotStarted
+			return "", "", errNotStarted
 		}
 		q.WaitTime = left
 		allocs, meta, err := nomad.Jobs().Allocations(id, false, q.WithContext(ctx))
 		if err != nil {
-			return false, fmt.Errorf("watch job %s: %w", id, err)
+			return "", "", fmt.Errorf("watch job %s: %w", id, err)
 		}
 		q.WaitIndex = meta.LastIndex
 		for _, a := range allocs {
-			s := a.TaskStates[taskName]
+			s := a.TaskStates[kvmtest.Task]
 			switch {
 			case a.ClientStatus == api.AllocClientStatusComplete && s != nil && !s.Failed && !s.FinishedAt.IsZero():
-				return true, nil
+				return "", "", nil
 			case a.ClientStatus == api.AllocClientStatusFailed:
-				return false, nil
+				return a.ID, failureOf(s), nil
 			case a.ClientStatus == api.AllocClientStatusLost, a.ClientStatus == api.AllocClientStatusComplete:
-				return false, errNotStarted
-			case s != nil && s.State == "running" && !started:
-				started, deadline = true, time.Now().Add(guestTimeout)
+				return "", "", errNotStarted
+			case s != nil && s.State == "running" && allocation == "":
+				allocation, deadline = a.ID, time.Now().Add(guestTimeout)
 			}
 		}
 	}
 }
 
-// store writes the result of a test into the client's metadata.
-func store(ctx context.Context, nomad *api.Client, client string, works bool) error {
-	accelerator := translate.AcceleratorTCG
-	if works {
-		accelerator = translate.AcceleratorKVM
+// failureOf returns what Nomad knows of a failed task.
+func failureOf(s *api.TaskState) string {
+	if s != nil {
+		for _, e := range s.Events {
+			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
+				return "Nomad cannot start qemu: " + e.DisplayMessage
+			}
+		}
 	}
-	q := (&api.QueryOptions{}).WithContext(ctx)
-	_, err := nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{
-		NodeID: client, Meta: map[string]*string{translate.AcceleratorMeta: &accelerator},
-	}, q)
-	return err
+	return "qemu has failed"
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
@@ -196,6 +197,7 @@ func (a *Agent) handler() http.Handler {
 		})
 	})
 	mux.HandleFunc("GET "+readiness.Path, a.serveReadiness)
+	mux.HandleFunc("GET "+kvmtest.OutputPath, kvmTestOutput(a.Allocations))
 	mux.HandleFunc("POST "+agentapi.DialPath, a.serveDial)
 	mux.HandleFunc("POST "+agentapi.LogsPath, a.serveLog)
 	mux.HandleFunc("PUT "+agentapi.VolumesPath, a.writeVolumes)

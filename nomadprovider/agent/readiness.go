@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kvmstate"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podsandbox"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
@@ -33,7 +34,7 @@ func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		verdict := sandboxes.Verdict(r.Context(), now.Network != nil && now.Network.Cause == "")
-		now.Namespaces, now.Users = verdict.Problem, verdict.Users
+		now.Namespaces, now.Users, now.KVM = verdict.Problem, verdict.Users, kvmstate.Now()
 		now.Runtimes.VMPod = cmp.Or(notAllowed, virtiofsd.problem(r.Context()))
 		if reflect.DeepEqual(&now, sent) {
 			continue

@@ -8,6 +8,9 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/google/uuid"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
@@ -26,6 +29,22 @@ func (a *Agent) serveErrors(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	_, _ = io.WriteString(w, harmlessMessage.ReplaceAllString(text, "")) // fails if the client has disconnected
+}
+
+// kvmTestOutput returns the handler of [kvmtest.OutputPath]. allocations is their directory.
+func kvmTestOutput(allocations string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		id, err := uuid.Parse(r.URL.Query().Get(kvmtest.AllocationParam))
+		var text string
+		if err == nil {
+			text, err = podruns.Message(filepath.Join(allocations, id.String(), "alloc/logs", kvmtest.Task+".stderr.0"), true)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		_, _ = io.WriteString(w, text) // fails if the client has disconnected
+	}
 }
 
 // harmlessMessage matches the lines that qemu prints while it waits for the agent to connect to the socket

@@ -10,6 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -208,21 +209,32 @@ func (d *Doctor) podNetwork(r *report.Report, where string, c poolClient) {
 	}
 }
 
-// accelerator warns if a client that runs VMs has no accelerator (KVM or emulation) in its metadata.
+// accelerator warns if a client that runs VMs lacks KVM, or if that is unknown. An operator's choice counts.
 func (d *Doctor) accelerator(r *report.Report, where string, c poolClient) {
 	const what = checkAccelerator
 	info := c.node.Drivers[translate.DriverQemu]
 	if !slices.Contains(drivers(c), translate.DriverQemu) || info == nil || !info.Healthy {
 		return
 	}
-	if found := c.node.Meta[translate.AcceleratorMeta]; found != "" {
+	found, test := c.node.Meta[translate.AcceleratorMeta], kvmtest.In(c.node.Meta)
+	check := report.Check{Where: where, What: what, Result: report.Warn, Found: found + ": " + test.Error}
+	switch own := found == "" || found == test.Result; {
+	case own && test.Broken:
+		check.Found, check.Breaks = "qemu runs no guest: "+test.Error, "no VM starts on this client"
+		check.Remedy = "repair qemu on the client. The test is repeated within 10 minutes"
+	case found == "":
+		check.Found, check.Breaks = "unknown", "this client gets no VMs until its test of KVM has ended"
+		check.Remedy = "wait a minute. The test needs the agent, and 128 MiB on the client. To skip it, set client { meta { " +
+			translate.AcceleratorMeta + ` = "kvm" } }`
+	case own && found == translate.AcceleratorTCG:
+		check.Breaks = "VMs are emulated on this client, which is slow, and no security boundary"
+		check.Remedy = "give the client a working /dev/kvm. To repeat the test at once: nomad node meta apply -node-id " +
+			c.node.ID + " -unset " + translate.AcceleratorMeta
+	default:
 		r.OK(where, what, found)
 		return
 	}
-	r.Add(report.Check{Where: where, What: what, Result: report.Warn, Found: "unknown",
-		Breaks: "VMs run on other clients, or without KVM, which is slow",
-		Remedy: "start nomad-kubelet with a Nomad token that can write nodes, or set client { meta { " +
-			translate.AcceleratorMeta + ` = "kvm" } }`})
+	r.Add(check)
 }
 
 // dockerCaps are Docker's default capabilities. Nomad's allow_caps must contain all of them. Otherwise Nomad rejects

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/inherited"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/livedisk"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/savedmemory"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/usernet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
@@ -23,6 +24,7 @@ const (
 	reasonImageIgnored = "ImageIgnored"
 	reasonFailedTPM    = "FailedTPM"
 	reasonResumed      = "Resumed"
+	reasonEmulated     = "Emulated"
 )
 
 // reportStart records an event for an error that prevents the start, unless the last one was the same.
@@ -46,6 +48,9 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 	m, err := v.machine()
 	if err == nil {
 		err = errors.Join(v.claims().lock(qemu), makeJail(v.files(), v.record.NameServers))
+	}
+	if err == nil && suspends(m) {
+		err = savedmemory.CheckAccelerator(v.files(), qemu)
 	}
 	if err == nil && m.Root != nil {
 		err = v.files().MakeMemoryDisk(qemu.Uses(vmspec.MemoryDisk))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/dirwatch"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kvmstate"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
@@ -84,6 +85,9 @@ func (v *VM) socketID() string {
 	return strconv.FormatInt(info.ModTime().UnixNano(), 36)
 }
 
+// shortestRun is the time within which the end of a qemu counts as a failed start.
+const shortestRun = 5 * time.Second
+
 // run handles one qemu process: it starts the VM, records the start, waits until qemu exits, and records the exit. If
 // the VM is already running, as after a restart of the agent, run skips the start.
 func (v *VM) run(ctx context.Context, id string) error {
@@ -145,6 +149,10 @@ func (v *VM) run(ctx context.Context, id string) error {
 		v.startLog()
 		reportUserData(v.files(), v.events)
 	}
+	if !started && qemu.Machine.KVM {
+		done, begin := kvmstate.Starting(), time.Now()
+		defer func() { done(ctx.Err() == nil && time.Since(begin) < shortestRun) }()
+	}
 	conn, err := monitor.Dial(ctx, v.path(vmspec.Start))
 	if err != nil {
 		return nil // qemu has ended
@@ -171,6 +179,9 @@ func (v *VM) run(ctx context.Context, id string) error {
 		restarts := run.Restarts
 		if !run.Started.IsZero() {
 			restarts++
+		} else if qemu.Emulated {
+			v.events.Warn(reasonEmulated, "The VM runs without KVM. That is slow, and qemu does not treat it as a "+
+				"security boundary: kubectl nomad status has the cause")
 		}
 		run.Start(id, restarts, time.Now())
 		if err := v.record.Dir.Write(v.record.Name, run); err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // agent-sandbox's controller runs on the real node. Its Sandboxes run on Nomad, in gVisor and in a VM.
@@ -16,7 +17,10 @@ func TestPlatformAgentSandbox(t *testing.T) {
 	need.That(t, *sandboxes, "-sandboxes, as in make test-platforms")
 	const example, program = root + "/examples/agent-sandbox/", "agent-sandbox-controller"
 	s := newScene(t)
-	s.configure(func(n *config.VirtualNode) { n.SandboxAcceptsVMs = true })
+	s.configure(func(n *config.VirtualNode) {
+		n.SandboxAcceptsVMs = true
+		n.Runtimes = map[string]translate.Runtime{"nomad-vm": {Driver: translate.DriverQemu, AllowEmulation: true}}
+	})
 	manifests := s.kubectl("kustomize", s.moduleDir("agent-sandbox", "sigs.k8s.io/agent-sandbox")+"/k8s")
 	s.install("agent-sandbox-system", s.localImage(manifests, `ko://\S+`, "agent-sandbox/"+program, "/"+program))
 	s.free("filler")

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -55,6 +56,9 @@ func TestAccelerator(t *testing.T) {
 		}
 		return nil
 	})
+	if r := kvmtest.In(onlyClient(t).Meta); r.Result != meta || r.State == "" || (r.Error == "") != (label == "true") {
+		t.Errorf("got the record %+v for %s", r, meta)
+	}
 	jobs, _, err := nomad.Jobs().List(&api.QueryOptions{Prefix: "nomad-kubelet-"})
 	if err != nil || len(jobs) != 0 {
 		t.Errorf("got %d jobs of such tests, want all to be deleted (error: %v)", len(jobs), err)

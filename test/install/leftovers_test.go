@@ -16,6 +16,7 @@ import (
 var leftovers = map[string]string{
 	"Nomad's memory oversubscription": `Nomad: Memory Oversubscription`,
 	"`qemu_accelerator`":              `Nomad: qemu_accelerator `,
+	"the record of its test":          `Nomad: unique.nomad_kubelet.kvm_test `,
 	"empty Kubernetes namespace `nomad-kubelet`": `Kubernetes: (Namespace <none> nomad-kubelet$|label nomad-kubelet |` +
 		`ServiceAccount nomad-kubelet default$|ConfigMap nomad-kubelet kube-root-ca)`,
 	"`/var/lib/netbridge`":            `client: /var/lib/netbridge/`,

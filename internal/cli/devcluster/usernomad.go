@@ -19,6 +19,7 @@ import (
 
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
@@ -227,7 +228,7 @@ func (c *Cluster) restoreUserNomad(ctx context.Context) error {
 	}
 	errs := []error{err}
 	remove := map[string]*string{
-		translate.AgentMeta: nil, translate.AcceleratorMeta: nil, podmount.Meta: nil,
+		translate.AgentMeta: nil, translate.AcceleratorMeta: nil, kvmtest.Meta: nil, podmount.Meta: nil,
 		string(readiness.Agent): nil, string(readiness.Runtime): nil, string(readiness.Sandbox): nil,
 		string(readiness.VMPod): nil, string(readiness.Namespaces): nil, podns.UsersMeta: nil,
 	}

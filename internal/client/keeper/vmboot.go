@@ -22,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/initrd"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kvmstate"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
@@ -35,7 +36,11 @@ const bootLimit = 5 * time.Minute
 // The files of the boot, in the keeper's root.
 const initrdFile, filesSocket, jailDir = "/tmp/initrd", "/tmp/files", "/jail"
 
-func (v *vm) boot() error {
+func (v *vm) boot() (err error) {
+	if v.KVM {
+		done := kvmstate.Starting()
+		defer func() { done(err != nil) }()
+	}
 	parts, err := vmparts.Find(v.Kernel, v.Programs)
 	if err != nil {
 		return err

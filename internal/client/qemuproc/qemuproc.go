@@ -30,6 +30,8 @@ type Process struct {
 	TPM, Screen bool
 	// Control is true if qemu has the socket [vmspec.Control].
 	Control bool
+	// Emulated is true if the arguments ask for emulation.
+	Emulated bool
 	// Machine has no memory if the arguments name it in another way than a job does.
 	Machine vmlimits.Machine
 }
@@ -112,7 +114,7 @@ func Parse(args []string) *Process {
 			p.Machine.CPUs, _ = strconv.ParseInt(count, 10, 64)
 		case "-machine":
 			if accelerator, ok := properties(args[i+1])["accel"]; ok {
-				p.Machine.KVM = accelerator == "kvm"
+				p.Machine.KVM, p.Emulated = accelerator == "kvm", accelerator == "tcg"
 			}
 		case "-chardev":
 			p.Control = p.Control || properties(args[i+1])["path"] == vmspec.Control

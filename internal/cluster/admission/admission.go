@@ -89,8 +89,11 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 	if err := checkSandbox(pod, r, &in.Node); err != nil {
 		return nil, err
 	}
-	if r.Driver == translate.DriverQemu && requiresSandbox(pod) && in.Node.Agent > 0 {
-		in.Node.Agent = max(in.Node.Agent, translate.InputsAgent) // an earlier one gives qemu no root directory
+	var needsKVM []*api.Constraint
+	if r.Driver == translate.DriverQemu && requiresSandbox(pod) {
+		if needsKVM = requireKVM(pod, &in.Node); in.Node.Agent > 0 {
+			in.Node.Agent = max(in.Node.Agent, translate.InputsAgent) // an earlier one gives qemu no root directory
+		}
 	}
 	in.Layout, in.Allocatable = translate.Layout(pod, &in.Node), nil
 	if r.Driver == translate.DriverDocker && in.Layout >= translate.LayoutInputs {
@@ -103,6 +106,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 		return nil, err
 	}
 	if r.Driver == translate.DriverQemu {
+		result.Job.Constraints = append(result.Job.Constraints, needsKVM...)
 		r.Definition, r.CDs, r.Volumes = result.Files.VM.Definition, len(result.Files.VM.CDs), volumesOf(in.Claims)
 		for _, file := range []string{pod.Spec.Containers[0].Image, result.Files.VM.Machine.FirmwareVars} {
 			if path.IsAbs(file) {

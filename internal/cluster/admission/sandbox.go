@@ -2,7 +2,9 @@ package admission
 
 import (
 	"fmt"
+	"maps"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
@@ -20,7 +22,7 @@ func checkSandbox(pod *corev1.Pod, r Record, node *translate.NodeProfile) error 
 		return nil
 	}
 	if r.Driver == translate.DriverQemu && node.SandboxAcceptsVMs {
-		return checkSandboxedVM(pod, r)
+		return checkSandboxedVM(pod, r, node.Runtimes[class(pod)])
 	}
 	fix := "use " + translate.SandboxClass
 	switch {
@@ -41,7 +43,7 @@ func checkSandbox(pod *corev1.Pod, r Record, node *translate.NodeProfile) error 
 }
 
 // checkSandboxedVM rejects a VM that would have more of its client than a pod in gVisor, whatever hostAccess allows.
-func checkSandboxedVM(pod *corev1.Pod, r Record) error {
+func checkSandboxedVM(pod *corev1.Pod, r Record, runtime translate.Runtime) error {
 	var rejections []translate.Rejection
 	forbid := func(set bool, field string) {
 		if set {
@@ -51,6 +53,10 @@ func checkSandboxedVM(pod *corev1.Pod, r Record) error {
 	if r.HostNetwork {
 		rejections = append(rejections, translate.Rejection{Field: "spec.runtimeClassName", Reason: "a sandbox requires " +
 			"its own address, but pods of the virtual node use the client's network: set virtualNodes[].network to bridge"})
+	}
+	if own, given := runtime.Config[acceleratorKey]; given && own != translate.AcceleratorKVM && !runtime.AllowEmulation {
+		rejections = append(rejections, translate.Rejection{Field: "spec.runtimeClassName", Reason: fmt.Sprintf("a sandbox "+
+			"requires KVM, but the class has the accelerator %v: for tests, set allowEmulation in virtualNodes[].runtimes", own)})
 	}
 	forbid(pod.Spec.HostNetwork, "spec.hostNetwork")
 	forbid(pod.Spec.HostPID, "spec.hostPID")
@@ -66,4 +72,21 @@ func checkSandboxedVM(pod *corev1.Pod, r Record) error {
 		return nil
 	}
 	return &translate.RejectedError{Rejections: rejections}
+}
+
+// acceleratorKey is in the configuration of Nomad's qemu driver.
+const acceleratorKey = "accelerator"
+
+// requireKVM keeps a VM that takes the place of a sandbox from emulation, also if its client loses KVM later. It returns
+// the constraints for the job.
+func requireKVM(pod *corev1.Pod, node *translate.NodeProfile) []*api.Constraint {
+	runtime := node.Runtimes[class(pod)]
+	if _, given := runtime.Config[acceleratorKey]; given || runtime.AllowEmulation {
+		return nil
+	}
+	config := map[string]any{acceleratorKey: translate.AcceleratorKVM}
+	maps.Copy(config, runtime.Config)
+	node.Runtimes, runtime.Config = maps.Clone(node.Runtimes), config
+	node.Runtimes[class(pod)] = runtime
+	return []*api.Constraint{api.NewConstraint("${meta."+translate.AcceleratorMeta+"}", "=", translate.AcceleratorKVM)}
 }

@@ -45,3 +45,32 @@ func TestSandboxedVMIsAlwaysConfined(t *testing.T) {
 		t.Errorf("got the arguments %s", args)
 	}
 }
+
+func TestSandboxedVMNeedsKVM(t *testing.T) {
+	tcg := map[string]any{"accelerator": "tcg"}
+	for want, runtime := range map[string]translate.Runtime{
+		"kvm, only with kvm":       {},
+		"${meta.qemu_accelerator}": {AllowEmulation: true},
+		"tcg":                      {AllowEmulation: true, Config: tcg},
+		"rejected":                 {Config: tcg},
+	} {
+		pod, in, _ := running(t, "vm")
+		pod.Annotations, pod.Spec.NodeSelector = nil, map[string]string{nodelabels.Sandbox: "true"}
+		runtime.Driver = translate.DriverQemu
+		in.Node.SandboxAcceptsVMs, in.Node.Runtimes = true, map[string]translate.Runtime{"vm": runtime}
+		got := "rejected"
+		if result, err := Admit(pod, in); err == nil {
+			got = fmt.Sprint(result.Job.TaskGroups[0].Tasks[0].Config["accelerator"])
+			for _, k := range result.Job.Constraints {
+				if strings.Contains(k.LTarget, translate.AcceleratorMeta) && k.Operand == "=" {
+					got += ", only with " + k.RTarget
+				}
+			}
+		} else if !strings.Contains(err.Error(), "set allowEmulation") {
+			t.Error(err)
+		}
+		if got != want {
+			t.Errorf("%+v: got %s, want %s", runtime, got, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -20,6 +21,9 @@ func (c ClientInfo) Unready(runtime translate.Runtime, network translate.Network
 	if runtime.Driver == translate.DriverDocker && !runtime.Sandbox && !runtime.VMPod {
 		cause = cmp.Or(cause, readiness.Runtime.In(c.Meta))
 	}
+	if _, given := runtime.Config["accelerator"]; runtime.Driver == translate.DriverQemu && !given && c.Accelerator == "" {
+		cause = cmp.Or(cause, "its test of KVM has not ended")
+	}
 	if network == translate.NetworkNetbridge {
 		cause = cmp.Or(cause, readiness.Network.In(c.Meta))
 	}
@@ -35,6 +39,8 @@ func (c ClientInfo) Lacks(runtime translate.Runtime) (cause string, known bool) 
 	switch {
 	case runtime.Driver == translate.DriverQemu && !c.QEMU:
 		return "it lacks qemu", true
+	case runtime.Driver == translate.DriverQemu && c.Accelerator == "" && kvmtest.In(c.Meta).Broken:
+		return "its qemu runs no guest", true
 	case runtime.VMPod:
 		return c.lacksVMPods(runtime)
 	case !runtime.Sandbox:
@@ -50,6 +56,8 @@ func (c ClientInfo) lacksVMPods(runtime translate.Runtime) (cause string, known 
 	switch {
 	case len(c.DockerRuntimes) > 0 && !slices.Contains(c.DockerRuntimes, vmpod.Runtime):
 		return "it is not set up for VM pods", true
+	case c.Accelerator == "" && !runtime.AllowEmulation && c.QEMU && !kvmtest.In(c.Meta).Broken:
+		return readiness.VMPod.In(c.Meta), false // its test has not ended
 	case c.Accelerator != translate.AcceleratorKVM && !runtime.AllowEmulation:
 		return "it lacks KVM", true
 	}

@@ -50,6 +50,8 @@ type Report struct {
 	Namespaces string `json:"namespaces,omitempty"`
 	// Users is the value of podns.UsersMeta. Older agents omit it.
 	Users string `json:"users,omitempty"`
+	// KVM is kvmtest.Agents.State. Older agents omit it.
+	KVM string `json:"kvm,omitempty"`
 	// Network is nil if netbridge does not answer.
 	Network *NetworkReport `json:"network,omitempty"`
 }
