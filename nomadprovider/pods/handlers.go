@@ -26,10 +26,21 @@ func (c *Controller) enqueueWithPolicies(uid types.UID) {
 	c.policies.Enqueue(uid)
 }
 
+func (c *Controller) podAdded(pod *corev1.Pod) {
+	c.pods.handled.Store(pod.UID, true)
+	c.enqueueWithPolicies(pod.UID)
+}
+
+// podGone follows all that a handler notes about a missing pod.
+func (c *Controller) podGone(uid types.UID) {
+	c.pods.handled.Delete(uid)
+	c.enqueueWithPolicies(uid)
+}
+
 func (c *Controller) podUpdated(old, pod *corev1.Pod) {
 	if old.UID != pod.UID { // the watch missed that the pod was deleted and recreated with the same name
-		c.enqueueWithPolicies(old.UID)
-		c.enqueueWithPolicies(pod.UID)
+		c.podGone(old.UID)
+		c.podAdded(pod)
 		return
 	}
 	c.Room.Changed()
@@ -77,12 +88,12 @@ func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
 		c.cleaner.MarkDeleted(x, c.pods.profile(x).Namespace, c.observer.driver(x))
-		c.enqueueWithPolicies(x.UID)
+		c.podGone(x.UID)
 	case cache.DeletedFinalStateUnknown:
 		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark
 		// the pod as deleted. Package cleanup then decides when to delete the pod's job.
 		if pod, ok := x.Obj.(*corev1.Pod); ok {
-			c.enqueueWithPolicies(pod.UID)
+			c.podGone(pod.UID)
 		}
 	}
 }

@@ -31,6 +31,8 @@ type podCache struct {
 	// informerOf has the informers by the name of their Node. homes remembers the informer of each pod, by UID.
 	informerOf map[string]cache.SharedIndexInformer
 	homes      sync.Map
+	// handled has the UIDs of the pods that exist according to the handlers, which learn of a deletion after the informers.
+	handled sync.Map
 }
 
 func newPodCache(

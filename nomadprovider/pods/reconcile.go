@@ -21,6 +21,9 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	defer panics.Recover(&err)
 	pod := c.pods.get(uid)
 	if pod == nil {
+		if _, exists := c.pods.handled.Load(uid); exists {
+			return 0, nil // the handler will say how the pod has gone, and requeue it
+		}
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, cleanUpTimeout)
 		defer cancel()

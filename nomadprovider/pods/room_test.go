@@ -22,3 +22,19 @@ func TestJobOfEarlierTryStopsAvoiding(t *testing.T) {
 		t.Error("the job avoids its client forever")
 	}
 }
+
+// An informer forgets a pod before it calls the handler. A pass in between must not take the job for an orphan, which
+// neither keeps its room nor gets the pod's hooks.
+func TestDeletionAwaitsItsHandler(t *testing.T) {
+	r := newFixture(t)
+	pod := r.pod(nil)
+	r.podAdded(pod)
+	r.addJob(pod.UID, "ns/gone")
+	r.must(0, r.pods.informers[0].GetIndexer().Delete(pod))
+	r.must(r.reconcile(ctx, pod.UID))
+	r.wantRequests()
+	r.podDeleted(pod)
+	if r.must(r.reconcile(ctx, pod.UID)); len(r.nomad.take()) == 0 {
+		t.Error("the job of the deleted pod goes on")
+	}
+}

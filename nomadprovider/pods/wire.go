@@ -49,7 +49,7 @@ func New(o Options) *Controller {
 // addShared gives a new controller its caches, its queue, and what writes to Kubernetes and Nomad.
 func addShared(c *Controller) {
 	c.pods = newPodCache(c.Kube, c.Nodes, c.Fleet, cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(x any) { c.enqueueWithPolicies(x.(*corev1.Pod).UID) },
+		AddFunc:    func(x any) { c.podAdded(x.(*corev1.Pod)) },
 		UpdateFunc: func(old, x any) { c.podUpdated(old.(*corev1.Pod), x.(*corev1.Pod)) },
 		DeleteFunc: c.podDeleted,
 	})
