@@ -149,6 +149,9 @@ func TestContainerStartDelay(t *testing.T) {
 //test:lane e2e-quiet
 func TestBackoffTiming(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
+	// So would the client's test of KVM, whose guest can keep a core busy.
+	kubectl(t, "wait", "node/"+devcluster.VirtualNode, "--timeout=2m",
+		`--for=jsonpath={.metadata.labels.nomad-kubelet\.io/kvm}`)
 	ns := namespace(t, kube)
 	script := markTime + "; exit 1"
 	for name, more := range map[string]option{
