@@ -142,6 +142,7 @@ func (v view) volumeNode(machines *fleet.Fleet, nomad *api.Client) hostvolumes.N
 				agent := int(agentversion.Parse(c.Agent))
 				list = append(list, hostvolumes.Client{
 					ID: c.ID, Name: c.Name, Ready: ready, CPUModel: c.Meta[vmdefinition.CPUMeta], Agent: agent,
+					VMDefinition: vmdefinition.OfClient(agent, c.Meta),
 				})
 			}
 		}

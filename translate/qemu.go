@@ -28,6 +28,8 @@ const (
 	vmMostMB = 4000000 - vmOverheadMB
 )
 
+const vmBalloon = "virtio-balloon-pci,id=balloon"
+
 // ConfigMachineType is the key for qemu's machine type in the configuration of a runtime. It becomes an argument of
 // qemu, because the driver of Nomad 1.6.3 has no such setting.
 const ConfigMachineType = "machine_type"
@@ -76,6 +78,8 @@ func (b *builder) vm(c *container) {
 	b.checkVM(c)
 	b.checkVMRoot()
 	b.checkVMDefinition()
+	third := thirdMachine{b, c}
+	third.check()
 	b.machine = &VM{
 		Task: c.task.Name, Command: len(c.Command)+len(c.Args) > 0,
 		Log: runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name), Lifecycle: c.runtimeSpec.Lifecycle,
@@ -100,7 +104,7 @@ func (b *builder) vm(c *container) {
 		// This device lets the agent end qemu with a chosen exit code, such as 137.
 		"-device", "isa-debug-exit",
 		// The guest reports its memory usage through this device.
-		"-device", "virtio-balloon-pci,id=balloon",
+		"-device", vmBalloon,
 	}
 	if machine, set := b.runtime.Config[ConfigMachineType]; set {
 		args = append(args, "-machine", fmt.Sprint("type=", machine)) // overrides the driver's type
@@ -128,8 +132,8 @@ func (b *builder) vm(c *container) {
 	c.config["guest_agent"] = true
 	additions := b.vmAdditions()
 	b.checkVMSlots(args, additions)
-	c.config["args"] = slices.Concat(monitorsByVersion(escapeAll(args)), b.vmCPUModel(), additions, b.vmConfinement(),
-		b.vmSavedMachineType())
+	c.config["args"] = slices.Concat(third.apply(monitorsByVersion(escapeAll(args))), b.vmCPUModel(), additions,
+		b.vmConfinement(), b.vmSavedMachineType())
 }
 
 // vmAccelerator chooses between KVM and emulation (TCG). Unless virtualNodes[].runtimes sets an accelerator, the VM has

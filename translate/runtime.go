@@ -71,6 +71,8 @@ func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
 	if b.resolver != "" {
 		versions = ">= " + strconv.Itoa(agentversion.Resolver)
+	} else if b.machine != nil && b.machine.Definition >= vmdefinition.Third {
+		versions = ">= " + strconv.Itoa(agentversion.ThirdMachine)
 	} else if b.agentNamespaces() != "" {
 		versions = ">= " + strconv.Itoa(agentversion.Namespaces)
 	} else if b.ownKernel() {

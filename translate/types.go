@@ -177,6 +177,8 @@ type NodeProfile struct {
 	PauseContainers bool
 	// NewestAgent is the highest version among the agents of the whole pool, also on clients that are not ready.
 	NewestAgent int
+	// VMDefinition is the latest version of a VM's machine that the ready clients can run. With 0, Agent decides.
+	VMDefinition int
 	// Priority is the Nomad priority of all jobs of all pods. With 0, it follows the priority of each pod.
 	Priority int
 	// PodsPerClient is the maximum number of the node's pods on one client, or 0 for no limit.

@@ -10,6 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -47,6 +48,9 @@ func UnplacedReason(m *api.AllocationMetric) string {
 			what += " (they lack mount.nfs: install nfs-common or nfs-utils there)"
 		} else if strings.Contains(k, podmount.Attribute) {
 			what += " (they have no healthy node plugin of that driver: see docs/storage/csi-drivers.md)"
+		}
+		if strings.Contains(k, vmdefinition.MachineMeta) {
+			what += " (they lack the settings for this version of the machine: run nomad-kubelet client-setup there)"
 		}
 		if strings.Contains(k, podns.UsersMeta) {
 			what += " (hostUsers: false needs runc 1.2 and Linux 6.3: that key in nomad node meta read has the cause)"

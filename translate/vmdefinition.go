@@ -18,15 +18,25 @@ import (
 )
 
 // vmDefinition returns the version of the machine. A VM that may be resumed must not get an earlier one than its memory
-// has, whichever clients are ready at the moment.
+// has, whichever clients are ready at the moment. A root volume keeps the hardware that its guest knows.
 func (b *builder) vmDefinition() int {
 	if version, err := strconv.Atoi(b.pod.Annotations[AnnotationVMDefinition]); err == nil {
 		return version
 	}
+	ofAgents, root := vmdefinition.For(cmp.Or(b.in.Node.Agent, b.in.Node.NewestAgent)), b.guest.root
 	switch attributes, saved := b.vmSavedIn(); {
+	case root == nil || b.in.Claims[root.Claim].Volume == nil: // the latter in a dry run
+		if b.pod.Annotations[annotationVMCPUFeatures] != "" {
+			return vmdefinition.Third
+		}
+		return max(ofAgents, min(b.in.Node.VMDefinition, vmdefinition.Latest))
 	case !saved:
-		return vmdefinition.For(cmp.Or(b.in.Node.Agent, b.in.Node.NewestAgent))
-	case podmount.IsShared(b.guest.root.Persistent): // any client may have saved the memory
+		if csi := b.in.Claims[root.Claim].Volume.CSI; csi != nil && !podmount.IsShared(root.Persistent) &&
+			vmdefinition.Of(csi.VolumeAttributes) >= vmdefinition.Third {
+			return vmdefinition.Of(csi.VolumeAttributes)
+		}
+		return ofAgents
+	case podmount.IsShared(root.Persistent): // any client may have saved the memory
 		return vmdefinition.For(max(b.in.Node.Agent, b.in.Node.NewestAgent))
 	default:
 		return vmdefinition.Of(attributes)
@@ -103,7 +113,7 @@ func vmControlSocket() []string {
 // vmFirmwareOptions returns the options for the UUID and against the ACPI sleep states, on a client that allows them.
 func (b *builder) vmFirmwareOptions() []string {
 	power := "PIIX4_PM" // qemu warns about a device that the machine lacks
-	if strings.Contains(fmt.Sprint(b.runtime.Config[ConfigMachineType]), "q35") {
+	if strings.Contains(thirdMachine{b: b}.machineType(), "q35") {
 		power = "ICH9-LPC"
 	}
 	allowed := hasMeta(vmdefinition.FirmwareMeta, `== "true"`)

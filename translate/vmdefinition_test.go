@@ -53,7 +53,7 @@ func TestChoiceOfVMDefinition(t *testing.T) {
 	}
 	pod, in := readCase(t, "testdata/vm-url")
 	pod.Annotations[AnnotationVMDefinition] = "0"
-	if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), "use 1 or 2") {
+	if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), "use 1 or 2 or 3") {
 		t.Errorf("an unknown definition: got error %v", err)
 	}
 }

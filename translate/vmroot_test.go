@@ -84,11 +84,11 @@ func TestVMDefinitions(t *testing.T) {
 	}
 }
 
-// Each definition only adds arguments to the first one, so that it can load the memory of that one.
+// The second definition only adds arguments to the first one, so that it can load the memory of that one.
 func TestVMDefinitionsOnlyAdd(t *testing.T) {
 	added := regexp.MustCompile(`(?s)\n  -device ` + vmdefinition.RandomSource + `.*?(\n  -sandbox)|definition: \d+`)
 	want := added.ReplaceAllString(machinesOf(t, ""), "$1")
-	got := added.ReplaceAllString(machinesOf(t, strconv.Itoa(vmdefinition.Latest)), "$1")
+	got := added.ReplaceAllString(machinesOf(t, strconv.Itoa(vmdefinition.Second)), "$1")
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}

@@ -33,6 +33,10 @@ client {
     # Gives VMs a UUID, and turns their sleep states off. If the qemu plugin has an args_allowlist
     # without -uuid and -global, this must be empty.
     qemu_firmware_options = "true"
+
+    # The latest version of the machine that VMs get (docs/design/vms.md). If the qemu plugin has an
+    # args_allowlist without -machine, -nodefaults, -cpu and -global, this must be empty.
+    qemu_machine = "3"
   }
 
   template {

@@ -11,7 +11,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kvmstate"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podsandbox"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/vmabilities"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
 // networkPatience is how long a pod network that has worked can fail without a report. Its jobs restart in less time.
@@ -20,6 +22,7 @@ const networkPatience = 10 * time.Second
 // serveReadiness handles [readiness.Path].
 func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
+	now.VMAbilities = vmabilities.Find(r.Context(), a.Allocations, podfiles.Persistent(a.Allocations, ""))
 	notAllowed, virtiofsd := now.Runtimes.VMPod, virtiofsdCheck{docker: a.Docker}
 	var sent *readiness.Report
 	var worked time.Time

@@ -43,9 +43,12 @@ func kvmTestOutput(allocations string) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		_, _ = io.WriteString(w, text) // fails if the client has disconnected
+		_, _ = io.WriteString(w, rawImageWarning.ReplaceAllString(text, "")) // fails if the client has disconnected
 	}
 }
+
+// rawImageWarning is about the disk of the test, whose format Nomad does not name.
+var rawImageWarning = regexp.MustCompile(`(?s)WARNING: Image format was not specified.*?remove the restrictions\.\s*`)
 
 // harmlessMessage matches the lines that qemu prints while it waits for the agent to connect to the socket
 // vmspec.Start, and at each copy of a disk.

@@ -50,8 +50,15 @@ func qemuArguments(r *report.Report, where string, c poolClient, agent *agentSel
 	}
 	add(c.node.Meta[vmdefinition.CPUMeta] != "", "-cpu")
 	add(c.node.Meta[vmdefinition.FirmwareMeta] == "true", "-uuid", "-global")
+	add(c.node.Meta[vmdefinition.MachineMeta] != "", vmdefinition.ThirdOptions...)
+	var all []string // some options have two uses
+	for _, option := range slices.Concat(required, optional) {
+		if !slices.Contains(all, option) {
+			all = append(all, option)
+		}
+	}
 	check := report.Check{Where: where, What: what, Result: report.Fail,
-		Found:      "missing: " + strings.Join(slices.Concat(required, optional), ", "),
+		Found:      "missing: " + strings.Join(all, ", "),
 		Breaks:     "VMs fail to start on this client",
 		Remedy:     `add them to plugin "qemu" { config { args_allowlist } }`,
 		SideEffect: "all qemu jobs can use these options"}

@@ -55,6 +55,8 @@ type Client struct {
 	CPUModel string
 	// Agent is the version of the client's agent, or 0 if it is unknown.
 	Agent int
+	// VMDefinition is the latest version of a VM's machine that the client can run. With 0, Agent decides.
+	VMDefinition int
 }
 
 // Agents creates and deletes the directories of volumes on Nomad clients.
@@ -268,7 +270,7 @@ func (p *provisioner) persistentVolume(o controller.ProvisionOptions, client Cli
 				Driver: translate.CSIDriverHostVolume, VolumeHandle: o.PVName,
 				VolumeAttributes: map[string]string{
 					translate.AttributeClient: client.ID, vmdefinition.CPUAttribute: client.CPUModel,
-					vmdefinition.Attribute: strconv.Itoa(vmdefinition.For(client.Agent)),
+					vmdefinition.Attribute: strconv.Itoa(max(client.VMDefinition, vmdefinition.For(client.Agent))),
 				},
 			}},
 

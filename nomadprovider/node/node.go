@@ -208,7 +208,7 @@ func (n *Node) profile(sum *poolSummary) translate.NodeProfile {
 	p.Priority = n.o.Config.JobPriority(n.o.Preemption == nil || n.o.Preemption.Possible())
 	p.Region, p.MHzPerCore, p.MemoryOversubscription = n.o.Region, sum.mhzPerCore, n.oversubscribed
 	p.KVM, p.Agent, p.NewestAgent, p.Limits = sum.kvm > 0, sum.agent, n.sum.newestAgent, n.limits
-	p.PauseContainers = sum.needsPause
+	p.PauseContainers, p.VMDefinition = sum.needsPause, cmp.Or(sum.vmDefinition, sum.newestVMDefinition)
 	p.Nomad, p.NomadServers = translate.LowestNomad(n.serverVersion, sum.nomad), n.serverVersion
 	return p
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nomadclients"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -33,6 +34,8 @@ type poolSummary struct {
 	agent int
 	// newestAgent is the highest version among the agents of all clients, or 0.
 	newestAgent int
+	// vmDefinition is the lowest among the ready clients with qemu, and newestVMDefinition the highest among all clients.
+	vmDefinition, newestVMDefinition int
 	// qemu is the number of ready clients that have the qemu driver and whose VM accelerator is known. kvm is the
 	// number of those clients whose accelerator is KVM.
 	qemu, kvm int
@@ -74,8 +77,13 @@ func features(clients []nomadclients.ClientInfo, pool string, datacenters []stri
 		}
 		agent := int(agentversion.Parse(c.Agent))
 		s.newestAgent = max(s.newestAgent, agent)
+		definition := vmdefinition.OfClient(agent, c.Meta)
+		s.newestVMDefinition = max(s.newestVMDefinition, definition)
 		if !c.Ready() {
 			continue
+		}
+		if c.QEMU {
+			s.vmDefinition = min(cmp.Or(s.vmDefinition, definition), definition)
 		}
 		if len(ready) == 0 {
 			s.sample = c

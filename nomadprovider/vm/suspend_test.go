@@ -56,7 +56,7 @@ func TestResumeElsewhere(t *testing.T) {
 		"copy":            {args, "true", reasonResumed},
 		"earlier release": {args, `sed -i 's/"cpu":/"unknown":/' suspended.json`, reasonResumed},
 		"other model":     {" -cpu core2duo", "true", "the CPU model was"},
-		"fewer features":  {args + ",popcnt=off", "true", "the CPU lacks features"},
+		"fewer features":  {args + ",popcnt=off", "true", "the CPU lacks features that it had: popcnt."},
 		"written right after the save": {
 			args, "touch -d @$(stat -c %Y suspended.json) root.qcow2", "disk root.qcow2 has changed"},
 	} {

@@ -88,6 +88,7 @@ func TestVirtualMachine(t *testing.T) {
 	// The guest starts its server before the guest program, and this pod has no probe that waits for that.
 	awaitEvent(t, kube, p, "GuestProgram")
 	wantMachine(t, p)
+	wantThirdMachine(t, p)
 	start := time.Now()
 	shutDownVM(t, p)
 	t.Logf("the pod was removed after %.1f s", time.Since(start).Seconds())

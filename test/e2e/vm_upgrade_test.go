@@ -55,8 +55,8 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 	}
 	h := newTestCluster(t, func(o *devcluster.Options) {
 		o.NoDocker, o.CacheDir, o.BinDir = false, "", programs+string(filepath.ListSeparator)+o.BinDir
-		o.ClientHCL = strings.NewReplacer(vmdefinition.CPUMeta, "#", vmdefinition.FirmwareMeta, "#").Replace(
-			deploynomad.Client)
+		o.ClientHCL = strings.NewReplacer(vmdefinition.CPUMeta, "#", vmdefinition.FirmwareMeta, "#",
+			vmdefinition.MachineMeta, "#").Replace(deploynomad.Client)
 		o.ExtraNomadHCL += releasedAllowlist
 		o.Configure = func(c *config.Config) { c.WebhookAddress = "" } // the release lacks this key
 	})

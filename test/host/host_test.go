@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,14 +31,16 @@ import (
 type site struct {
 	*devcluster.Cluster
 	kube kubernetes.Interface
-	// manifest is the content of testdata/pods.yaml, nfs.yaml and vm.yaml.
+	// manifest is the content of testdata/*.yaml.
 	manifest string
 	bootID   string
+	// qemu is the command that starts the VM.
+	qemu []string
 }
 
 // TestHost has subtests that build on each other, because each pod start takes long.
 func TestHost(t *testing.T) {
-	s := newSite(t, "")
+	s := newSite(t, setup{})
 	if !t.Run("pods", s.testPods) {
 		return
 	}
@@ -54,10 +57,19 @@ func TestHost(t *testing.T) {
 	t.Run("starts", s.testStarts)
 }
 
-// newSite takes the network of the virtual node. The default is Nomad's bridge.
-func newSite(t *testing.T, network translate.NetworkMode) *site {
+// setup is how a site differs from the usual one.
+type setup struct {
+	// network is that of the virtual node. The default is Nomad's bridge.
+	network  translate.NetworkMode
+	runtimes map[string]translate.Runtime
+	// flags are further ones of qemu. files go into the release. script runs on the VM before client-setup.
+	flags, files []string
+	script       string
+}
+
+func newSite(t *testing.T, with setup) *site {
 	s := &site{}
-	for _, name := range []string{"pods", "nfs", "vm"} {
+	for _, name := range []string{"pods", "nfs", "vm", "kvm"} {
 		manifest, err := os.ReadFile("testdata/" + name + ".yaml")
 		must(t, err)
 		s.manifest += "---\n" + string(manifest)
@@ -66,7 +78,11 @@ func newSite(t *testing.T, network translate.NetworkMode) *site {
 	t.Chdir(t.TempDir())
 	run(t, "mount", "-t", "tmpfs", "run", "/run")
 	slot := testbed.Reserve(t)
-	boot(t, slot)
+	if len(with.files) > 0 {
+		must(t, os.Mkdir("extra", 0o755))
+		run(t, slices.Concat([]string{"ln", "-s"}, with.files, []string{"extra"})...)
+	}
+	s.qemu = boot(t, slot, with.flags...)
 	c := slot.Up(t, devcluster.Options{
 		Timeout: patience, NoDocker: true, NoTaints: true, Out: t.Output(),
 		ClientHCL: "# This agent is only a server.",
@@ -75,7 +91,8 @@ func newSite(t *testing.T, network translate.NetworkMode) *site {
 			advertise { rpc = %q }
 			server { heartbeat_grace = "10m" }`, ownAddress),
 		Configure: func(c *config.Config) {
-			c.VirtualNodes[0].Network = cmp.Or(network, c.VirtualNodes[0].Network)
+			c.VirtualNodes[0].Network = cmp.Or(with.network, c.VirtualNodes[0].Network)
+			c.VirtualNodes[0].Runtimes = with.runtimes
 			access := &c.VirtualNodes[0].HostAccess
 			access.HostPaths = []string{"/var/diary"}
 			access.NFSServers, access.NFSPaths = []string{vmAddress}, []string{vmAddress + ":" + nfsExport + "/open"}
@@ -89,7 +106,7 @@ func newSite(t *testing.T, network translate.NetworkMode) *site {
 	s.bootID = awaitBoot(t, "")
 	pause := regexp.MustCompile(`infra_image = (".*")`).FindStringSubmatch(deploynomad.Client)[1]
 	out := run(t, onVM(`docker import image.tar busybox:1.36
-		docker import -c 'CMD ["sh", "-c", "trap exit TERM; sleep 1d & wait"]' image.tar `+pause+`
+		docker import -c 'CMD ["sh", "-c", "trap exit TERM; sleep 1d & wait"]' image.tar `+pause+"\n"+with.script+`
 		release/nomad-kubelet client-setup --apply 2>&1; systemctl reload docker; systemctl restart nomad
 		docker info -f 'Linux {{.KernelVersion}}, Docker {{.ServerVersion}}, cgroup v{{.CgroupVersion}} {{.CgroupDriver}}'
 		`)...)

@@ -61,6 +61,9 @@ func runIsolated(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := devcluster.BuildVMImage(ctx, testbed.Cache); err != nil {
+		return err
+	}
 	archive, err := debian()
 	if err != nil {
 		return err
@@ -138,8 +141,8 @@ func onVM(script string) []string {
 }
 
 // boot creates the VM in the current directory, and starts it. Its console and journal are logs of the cluster.
-// qemu gets the flags in addition.
-func boot(t *testing.T, slot *testbed.Slot, flags ...string) {
+// qemu gets the flags in addition. boot returns its command.
+func boot(t *testing.T, slot *testbed.Slot, flags ...string) []string {
 	logs := filepath.Join(slot.Dir(), "logs")
 	must(t, os.Mkdir(logs, 0o755))
 	must(t, os.Symlink(logs+"/console.log", "console.log"))
@@ -156,16 +159,19 @@ func boot(t *testing.T, slot *testbed.Slot, flags ...string) {
 		"-drive", "file=disk.img,format=raw,if=virtio,cache=unsafe", "-device", "virtio-rng-pci",
 		"-netdev", "tap,id=n,ifname=tap0,script=no,downscript=no", "-device", "virtio-net-pci,netdev=n,romfile=",
 		"-serial", "file:" + logs + "/console.log", "-pidfile", "qemu.pid"}
-	run(t, append(qemu, flags...)...)
-	pid := run(t, "cat", "qemu.pid")
+	qemu = append(qemu, flags...)
+	run(t, qemu...)
+	pidFile, err := filepath.Abs("qemu.pid")
+	must(t, err)
 	t.Cleanup(func() {
-		defer run(t, "sh", "-c", "kill -KILL "+pid)
+		defer run(t, "sh", "-c", "kill -KILL $(cat "+pidFile+")")
 		if !t.Failed() {
 			return
 		}
 		journal, _ := try(onVM("journalctl; tail -n 200 /var/lib/nomad/alloc/*/alloc/logs/agent.stderr.*")...)
 		must(t, os.WriteFile(logs+"/journal.log", []byte(journal), 0o644))
 	})
+	return qemu
 }
 
 // awaitBoot waits until the VM has started all services, and returns the ID of this boot. It ignores the boot `old`.

@@ -17,7 +17,7 @@ import (
 
 // TestPodNetwork runs pods without a pause container, and one with a user namespace.
 func TestPodNetwork(t *testing.T) {
-	s := newSite(t, translate.NetworkNetbridge)
+	s := newSite(t, setup{network: translate.NetworkNetbridge})
 	writePodNetwork(t)
 	if !t.Run("pods", s.testPods) {
 		return

@@ -188,6 +188,10 @@ test-host: container-image bin/docker-29/runc
 test-host: programs ## Test a client with Debian 13, systemd and cgroup v2 in an emulated VM (as root, not in CI)
 	$(call lanes,host,default) -timeout 90m -v
 
+.PHONY: test-kvm
+test-kvm: programs network-programs bin/runsc bin/docker-29/runc ## Test VMs with the KVM of an emulated Debian 13 (as root, not in CI)
+	$(call lanes,host,$@) -timeout 60m -v
+
 .PHONY: test-packages
 test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with systemd (as root, not in CI)
 	$(call lanes,packages,default)

@@ -23,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -231,6 +232,9 @@ func (c *Cluster) restoreUserNomad(ctx context.Context) error {
 		translate.AgentMeta: nil, translate.AcceleratorMeta: nil, kvmtest.Meta: nil, podmount.Meta: nil,
 		string(readiness.Agent): nil, string(readiness.Runtime): nil, string(readiness.Sandbox): nil,
 		string(readiness.VMPod): nil, string(readiness.Namespaces): nil, podns.UsersMeta: nil,
+	}
+	for _, key := range vmdefinition.AbilityKeys() {
+		remove[key] = nil
 	}
 	for _, n := range clients {
 		_, err := nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: n.ID, Meta: remove}, nil)

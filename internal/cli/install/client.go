@@ -136,6 +136,7 @@ var qemuSettings = []struct {
 }{
 	{vmdefinition.CPUMeta, "emulated VMs cannot boot RHEL 9 or later", []string{"-cpu"}},
 	{vmdefinition.FirmwareMeta, "VMs have no UUID, and can go to sleep", []string{"-uuid", "-global"}},
+	{vmdefinition.MachineMeta, "VMs get version 2 of the machine", vmdefinition.ThirdOptions},
 }
 
 // forbidden returns the options that a file of Nomad keeps from qemu. An empty list allows everything.

@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/accelerator"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -263,10 +264,11 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 	if rest.hasAgent {
 		p.add("delete Nomad job "+agentapi.Job, "No other Kubernetes cluster uses it.",
 			func() error {
-				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, translate.AgentMeta, podmount.Meta,
+				return c.removeAgents(ctx, agentapi.Namespace, agentapi.Job, append(vmdefinition.AbilityKeys(),
+					translate.AgentMeta, podmount.Meta,
 					autoscale.ScaledMeta, string(readiness.Agent), string(readiness.Runtime), string(readiness.Sandbox),
 					string(readiness.VMPod), string(readiness.Namespaces), podns.UsersMeta,
-					string(readiness.Network), readiness.IDMeta, readiness.NamespacesPrefix+cluster)
+					string(readiness.Network), readiness.IDMeta, readiness.NamespacesPrefix+cluster)...)
 			})
 	}
 	namespaces, _, err := c.Nomad.Namespaces().List(query(ctx, ""))

@@ -164,9 +164,10 @@ func (v *vm) qemuArgs(parts vmparts.Parts, machine guestapi.Machine) []string {
 	}
 	memory := fmt.Sprint(vmpod.GuestMB(v.Pod), "M")
 	args := []string{
-		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-accel", accelerator, "-cpu", "max",
+		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-accel", accelerator,
+		"-cpu", "max,svm=off,vmx=off,pmu=off",
 		"-smp", fmt.Sprint(min(max(v.CPUs, 1), int64(runtime.NumCPU()))), "-m", memory,
-		"-machine", "pc,memory-backend=ram", "-object", "memory-backend-memfd,id=ram,share=on,size=" + memory,
+		"-machine", "pc,vmport=off,memory-backend=ram", "-object", "memory-backend-memfd,id=ram,share=on,size=" + memory,
 		"-kernel", parts.Kernel, "-initrd", initrdFile, "-serial", "file:/proc/self/fd/1",
 		"-append", "console=ttyS0 loglevel=3 panic=-1 cryptomgr.notests" + faster + " -- pod",
 		"-chardev", "socket,id=files,path=" + filesSocket, "-device", "vhost-user-fs-pci,chardev=files,tag=" + guestapi.ShareTag,

@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -65,6 +66,11 @@ func Of(c nomadclients.ClientInfo, r *readiness.Report, n PodNetwork, jobs Failu
 	relayed := r != nil && c.Meta[readiness.RelayedMeta] != ""
 	r = cmp.Or(r, &readiness.Report{})
 	meta[string(readiness.Namespaces)], meta[podns.UsersMeta] = line(r.Namespaces), line(r.Users)
+	for _, a := range vmdefinition.Abilities {
+		if meta[a.Meta()] = ""; slices.Contains(r.VMAbilities, a) {
+			meta[a.Meta()] = "true"
+		}
+	}
 	switch runtimes := r.Runtimes; {
 	case runtimes.Changed == "":
 		meta[string(readiness.Runtime)], meta[string(readiness.Sandbox)] = line(runtimes.Runtime), line(runtimes.Sandbox)

@@ -44,6 +44,7 @@ const (
 	// The sixth release
 	KernelFirewall = 8 // iptables-legacy works in a sandbox and in a VM pod
 	Resolver       = 8 // the runtime writes resolv.conf
+	ThirdMachine   = 8 // VMs of the third definition
 )
 
 // Parse reads the value in a client's metadata.

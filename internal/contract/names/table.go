@@ -60,6 +60,7 @@ var Table = []Section{
 		{"vm-network", ofPod, "`tap` or `user`: the network mode of qemu", "VMs"},
 		{"vm-address", ofPod, "`new` (the default), or `keep` for the same address in each pod", "address"},
 		{"vm-cpu-topology", ofPod, "`SOCKETS,CORES,THREADS`", "VMs"},
+		{"vm-cpu-features", ofPod, "`hyperv`, `nested` or `pmu`, with commas between them", "VMs"},
 		{"vm-hugepages", ofPod, "`true` uses the client's huge pages", "VMs"},
 		{"vm-pci-devices", ofPod, "PCI addresses on the client, with commas between them", "VMs"},
 		{"vm-cds", ofPod, "on each line, a file on the client, or a URL and an optional checksum", "installers"},
@@ -69,7 +70,7 @@ var Table = []Section{
 		{"vm-tpm", ofPod, "`true` adds a TPM 2", "installers"},
 		{"vm-disk-bus", ofPod, "`virtio` or `sata`, for the root disk", "installers"},
 		{"vm-network-card", ofPod, "`virtio` or `e1000`", "installers"},
-		{"vm-definition", ofPod, "the version of the virtual hardware, such as `2`", "VM design"},
+		{"vm-definition", ofPod, "the version of the virtual hardware, such as `3`", "VM design"},
 	}},
 	{Yours: true, Rows: []Row{
 		{"nomad-import", on(serviceAnnotations),

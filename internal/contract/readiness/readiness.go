@@ -4,6 +4,8 @@
 // the client by its connection. So a client needs no right to write in Nomad, and can speak only for itself.
 package readiness
 
+import "github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+
 // Problem is a key of a client's metadata. While it is set, its value is the cause, and the jobs of the affected pods
 // are not placed there. Nomad stops no such job that runs. The agent of an earlier release reports no problem.
 type Problem string
@@ -52,6 +54,8 @@ type Report struct {
 	Users string `json:"users,omitempty"`
 	// KVM is kvmtest.Agents.State. Older agents omit it.
 	KVM string `json:"kvm,omitempty"`
+	// VMAbilities is omitted by older agents.
+	VMAbilities []vmdefinition.Ability `json:"vmAbilities,omitempty"`
 	// Network is nil if netbridge does not answer.
 	Network *NetworkReport `json:"network,omitempty"`
 }

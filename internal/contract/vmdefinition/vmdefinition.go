@@ -3,7 +3,7 @@
 //
 // qemu's arguments are fixed in a job before the client is asked. So a local PersistentVolume names the definition for
 // all VMs that are suspended in it. The agent also stores the version with the memory. A shared volume names none, so a
-// machine must also load the memory of each earlier definition.
+// VM in it has [Second], which also loads the memory of [First], unless its pod names another.
 //
 // A released definition never changes. To change the machine, raise [Latest], and make the change depend on the
 // version. TestVMDefinitions and TestFingerprintOfDefinitions have the results of each version.
@@ -21,8 +21,13 @@ const (
 	// Second has all that [First] has, and further arguments: from [RandomSource] up to the option -sandbox. They only
 	// add devices, in PCI slots behind the others. qemu leaves a device alone that a saved memory does not have.
 	Second = 2
-	// Latest is the version for new volumes, and for VMs that are not suspended.
-	Latest = Second
+	// Third is another machine, which loads no earlier memory: q35 without legacy devices, and with the CPU model that
+	// the client names.
+	Third = 3
+	// Latest is the version for new volumes, and for VMs without a root volume.
+	Latest = Third
+	// MachineMeta is the key of a Nomad client's metadata that is "3" if its args_allowlist allows [Third].
+	MachineMeta = "qemu_machine"
 	// RandomSource is the first device that [Second] adds.
 	RandomSource = "virtio-rng-pci,id=rng"
 	// OpenOnce ends the value of -drive for a mounted shared claim, from [Second] on. A memory does not rely on it.
@@ -42,16 +47,28 @@ const (
 	UnusedDisk = "local/unused.qcow2"
 )
 
+// ThirdOptions are the options of qemu that each VM needs from [Third] on.
+var ThirdOptions = []string{"-machine", "-nodefaults", "-cpu", "-global"}
+
 // Of returns the version for a volume with these attributes. A volume of a later release gets [Latest].
 func Of(attributes map[string]string) int {
 	version, _ := strconv.Atoi(attributes[Attribute]) // 0 if there is none
 	return min(max(version, First), Latest)
 }
 
-// For returns the latest version that an agent can run. 0 means that the version of the agent is unknown.
+// For returns the latest version that each client with an agent can run. 0 means that the agent is unknown.
 func For(agent int) int {
 	if agentversion.Version(agent).Lacks(agentversion.SecondMachine) {
 		return First
 	}
-	return Latest
+	return Second
+}
+
+// OfClient returns the latest version that a client can run. agent is as for [For].
+func OfClient(agent int, meta map[string]string) int {
+	allowed, _ := strconv.Atoi(meta[MachineMeta]) // 0 if there is none
+	if allowed >= Third && !agentversion.Version(agent).Lacks(agentversion.ThirdMachine) {
+		return Third
+	}
+	return For(agent)
 }

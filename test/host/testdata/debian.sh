@@ -8,7 +8,7 @@ chmod +x root/usr/sbin/policy-rc.d
 DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --mount-proc="$PWD/root/proc" \
 	chroot root apt-get install -y --no-install-recommends \
 	systemd-sysv udev dbus kmod docker.io docker-cli apparmor containernetworking-plugins iptables iproute2 procps \
-	openssh-server linux-image-cloud-amd64 zstd ca-certificates systemd-resolved nfs-kernel-server \
-	qemu-system-x86 qemu-utils swtpm
+	openssh-server linux-image-amd64 zstd ca-certificates systemd-resolved nfs-kernel-server \
+	qemu-system-x86 qemu-utils swtpm virtiofsd wireguard-tools
 rm root/usr/sbin/policy-rc.d root/var/cache/apt/archives/*.deb
 tar -cf root.tar -C root .

@@ -2,7 +2,7 @@
 # Usage: disk.sh ROOT.TAR BIN BUSYBOX RPC-PORT
 #
 # Adds Nomad and a release from the directory BIN to the result of debian.sh. It writes disk.img, vmlinuz, initrd.img,
-# root's SSH key and the program qemu into the current directory.
+# root's SSH key and the program qemu into the current directory. The release also gets the files of its directory extra.
 set -eu
 
 mkdir root
@@ -11,6 +11,7 @@ ssh-keygen -q -t ed25519 -N '' -f key
 install -D key.pub root/root/.ssh/authorized_keys
 install "$2/nomad" root/usr/bin
 install -D -t root/root/release "$2"/nomad-kubelet* "$2"/netbridge* "$2/docker-29/runc"
+[ ! -d extra ] || cp -RL extra/. root/root/release
 
 # The files of all container images. The machine cannot reach a registry.
 install -D "$3" image/bin/busybox

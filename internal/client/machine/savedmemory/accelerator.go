@@ -28,8 +28,11 @@ func CheckAccelerator(dir diskfile.Dir, qemu *qemuproc.Process) error {
 	}
 	withKVM := *qemu
 	withKVM.Args, withKVM.Machine.KVM, withKVM.Drives = slices.Clone(qemu.Args), true, nil
-	if i := slices.Index(withKVM.Args, "-machine") + 1; i > 0 && i < len(withKVM.Args) { // the first is the driver's
-		withKVM.Args[i] = strings.Replace(withKVM.Args[i], "accel=tcg", "accel=kvm", 1)
+	for i := len(qemu.Args) - 1; i > 0; i-- { // the last one counts
+		if rest, emulates := strings.CutSuffix(qemu.Args[i], ",accel=tcg"); emulates && qemu.Args[i-1] == "-machine" {
+			withKVM.Args[i] = rest + ",accel=kvm"
+			break
+		}
 	}
 	now, err := describe(dir, &withKVM, &vmspec.Suspend{Definition: then.Definition})
 	if err == nil && cmp.Or(then.Canonical, then.Devices) == cmp.Or(now.Canonical, now.Devices) {

@@ -52,7 +52,7 @@ type fingerprint struct {
 
 // podOptions are the options of qemu whose values may change with the pod, because the guest does not see them. The
 // key is the version of the definition.
-var podOptions = map[int][]string{1: {"-name", "-netdev"}, 2: {"-name", "-netdev"}}
+var podOptions = map[int][]string{1: {"-name", "-netdev"}, 2: {"-name", "-netdev"}, 3: {"-name", "-netdev"}}
 
 // firmwareOptions depend on the client, and -action takes their place. Only a guest that boots reads them.
 var firmwareOptions = []string{"-uuid", "-global", "-action"}
@@ -103,9 +103,11 @@ func (m *Memory) fingerprints(s *vmspec.Suspend, saved []byte) (then, now finger
 	if json.Unmarshal(saved, &then) != nil {
 		return then, now, errors.New("its description is damaged")
 	}
-	// A machine has all devices of the earlier definitions. The guest finds the others at its next boot.
+	// The second definition has all devices of the first. The guest finds the others at its next boot.
 	part := *s
-	part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
+	if part.Definition == vmdefinition.Second {
+		part.Definition = min(part.Definition, max(then.Definition, vmdefinition.First))
+	}
 	if now, err = m.fingerprint(&part); err == nil {
 		now.setArgs(respell(now.args, parseQemuVersion(now.Qemu), parseQemuVersion(then.Qemu)))
 	}
@@ -121,7 +123,7 @@ func describe(dir diskfile.Dir, qemu *qemuproc.Process, s *vmspec.Suspend) (fing
 	var args []string
 	for _, arg := range argsOfDefinition(withoutSavedType(qemu.Args), f.Definition) {
 		if len(args) > 0 && args[len(args)-1] == "-drive" {
-			arg = strings.TrimSuffix(arg, vmdefinition.OpenOnce)
+			arg = strings.TrimSuffix(strings.TrimSuffix(arg, vmdefinition.OpenOnce), vmdefinition.Direct)
 		}
 		args = append(args, strings.ReplaceAll(arg, string(dir), ""))
 	}
@@ -187,17 +189,18 @@ func (m *Memory) settleDisks() error {
 
 // compare returns why the memory with this fingerprint does not fit a VM, or nil.
 func (f fingerprint) compare(now fingerprint) error {
+	var otherCPU error
+	if f.CPU != nil { // The arguments name an emulated model. Versions of qemu give the same one other numbers.
+		otherCPU = compareCPUs(f.CPU, now.CPU, now.kvm || f.Qemu == now.Qemu)
+	}
 	switch was, is := cmp.Or(f.Definition, vmdefinition.First), cmp.Or(now.Definition, vmdefinition.First); {
 	case was != is:
 		return fmt.Errorf("the machine had version %d, and now has %d", was, is)
 	case f.Machine != "" && f.Machine != now.Machine:
 		return fmt.Errorf("qemu %.20s had the machine type %.50q, and qemu %s has %q",
 			f.Qemu, f.Machine, now.Qemu, now.Machine)
-	// The arguments name an emulated model. Versions of qemu give the same one other numbers.
-	case f.CPU != nil && f.CPU.Model != now.CPU.Model && (now.kvm || f.Qemu == now.Qemu):
-		return fmt.Errorf("the CPU model was %.100q, and is now %q", f.CPU.Model, now.CPU.Model)
-	case f.CPU != nil && !hasFeaturesOf(now.CPU, f.CPU):
-		return errors.New("the CPU lacks features that it had")
+	case otherCPU != nil:
+		return otherCPU
 	case f.Devices != now.Devices && cmp.Or(f.Canonical, f.Devices) != cmp.Or(now.Canonical, now.Devices):
 		return errors.New("the VM has other devices, or another amount of memory or CPUs")
 	case f.Devices != now.Devices && now.kvm && f.CPU == nil:
@@ -211,18 +214,4 @@ func (f fingerprint) compare(now fingerprint) error {
 		}
 	}
 	return nil
-}
-
-// withdrawnFeatures are those that no guest uses. Intel has withdrawn PCOMMIT before any CPU had it, but the model max
-// of qemu 7.2 has it.
-var withdrawnFeatures = map[string]uint64{"7.0.EBX": 1 << 22}
-
-// hasFeaturesOf reports whether a guest that ran on the other CPU misses nothing. New microcode may add features.
-func hasFeaturesOf(c, other *monitor.CPU) bool {
-	for word, bits := range other.Features {
-		if bits&^c.Features[word]&^withdrawnFeatures[word] != 0 {
-			return false
-		}
-	}
-	return true
 }
