@@ -85,10 +85,15 @@ func checkConfined(t *testing.T, p *corev1.Pod) (user string) {
 	proc := fmt.Sprint("/proc/", pidOf(t, qemuOf(t, p)))
 	wayout.Check(t, proc)
 	// swtpm and the converter of images are children of the agent, which has inherited the same from Nomad.
+	_, lacksTPM := p.Annotations[translate.AnnotationVMTPM]
 	for _, pid := range strings.Fields(onClientMachine(t, "pgrep -x swtpm || true")) {
 		if cgroup := onClientMachine(t, "cat /proc/$1/cgroup || true", pid); strings.Contains(cgroup, translate.AllocID(&p.Status)) {
 			wayout.Check(t, "/proc/"+pid)
+			lacksTPM = false
 		}
+	}
+	if lacksTPM {
+		t.Error("found no swtpm of the VM")
 	}
 	threads, _ := filepath.Glob(proc + "/task/*/status") // the pattern is valid
 	for _, thread := range threads {
@@ -133,8 +138,9 @@ func TestVirtualMachineRootVolume(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
 	createClaim(t, ns, newClaim("root", "16Mi"))
+	debianFile(t, "/usr/bin/swtpm", "swtpm")
 	p := create(t, kube, ns, vmPod("first", suspending, func(p *corev1.Pod) {
-		p.Spec.Containers[0].Image = devcluster.VMImagePath
+		p.Spec.Containers[0].Image, p.Annotations[translate.AnnotationVMTPM] = devcluster.VMImagePath, "true"
 	}))
 	awaitFailedMount(t, p, time.Minute, "has 32 MiB, but the claim only 16 MiB: raise the claim's")
 	_, dir := volumeOf(t, ns, "root")
