@@ -325,7 +325,7 @@ func (b *builder) finishTask(c *container) {
 		b.setRuntime(c)
 	}
 	for _, k := range sortedKeys(b.runtime.Config) {
-		if b.runtime.Driver != DriverQemu || k != ConfigNetwork && k != ConfigMachineType {
+		if b.runtime.Driver != DriverQemu || k != ConfigNetwork && k != ConfigMachineType && k != "accelerator" {
 			c.config[k] = b.runtime.Config[k]
 		}
 	}

@@ -139,7 +139,8 @@ func (b *builder) vm(c *container) {
 // vmAccelerator chooses between KVM and emulation (TCG). Unless virtualNodes[].runtimes sets an accelerator, the VM has
 // that of its client ([AcceleratorMeta]), and waits for a client whose accelerator is known.
 func (b *builder) vmAccelerator(c *container) {
-	if _, given := b.runtime.Config["accelerator"]; given {
+	if own, given := b.runtime.Config["accelerator"]; given {
+		c.config["accelerator"] = own
 		return
 	}
 	c.config["accelerator"] = "${meta." + AcceleratorMeta + "}"

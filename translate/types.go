@@ -240,6 +240,8 @@ type Inputs struct {
 	Resizable bool
 	// MachineType is the machine type of qemu that a VM's saved memory needs, if the client's qemu has another default.
 	MachineType string
+	// EarlierMachine is true if a VM's root disk is from before version 3 of the machine, whatever its volume says.
+	EarlierMachine bool
 }
 
 // Claim is a PersistentVolumeClaim and its volume.

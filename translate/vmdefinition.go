@@ -22,6 +22,8 @@ import (
 func (b *builder) vmDefinition() int {
 	if version, err := strconv.Atoi(b.pod.Annotations[AnnotationVMDefinition]); err == nil {
 		return version
+	} else if b.in.EarlierMachine {
+		return vmdefinition.Second
 	}
 	ofAgents, root := vmdefinition.For(cmp.Or(b.in.Node.Agent, b.in.Node.NewestAgent)), b.guest.root
 	switch attributes, saved := b.vmSavedIn(); {

@@ -87,6 +87,9 @@ func (b *builder) vmRoot(image Disk) (*vmspec.Root, []string) {
 	if b.machine.Image != nil {
 		root.Base = vmspec.Image
 	}
+	if version := b.vmDefinition(); version >= vmdefinition.Third {
+		root.Definition = version
+	}
 	alone := ""
 	if podmount.IsShared(root.Persistent) {
 		alone = ",backing=" // another machine can name a backing file in the header after the agent's check

@@ -19,9 +19,9 @@ const annotationVMCPUFeatures = annotationVM + "cpu-features"
 
 // vmCPUFeatures has the properties of the CPU with and without each feature.
 var vmCPUFeatures = map[string]struct{ with, without []string }{
-	"nested": {without: []string{"svm=off", "vmx=off"}},
+	"nested": {with: []string{"svm=on", "vmx=on"}, without: []string{"svm=off", "vmx=off"}},
 	"pmu":    {with: []string{"pmu=on"}, without: []string{"pmu=off"}},
-	// These need no support by the client's CPU (qemu's docs/system/i386/hyperv.rst). Emulation ignores them.
+	// These need no support by the client's CPU (qemu's docs/system/i386/hyperv.rst). They need KVM.
 	"hyperv": {with: []string{
 		"hv-relaxed=on", "hv-vapic=on", "hv-spinlocks=0x1fff", "hv-vpindex=on", "hv-runtime=on", "hv-time=on",
 		"hv-synic=on", "hv-stimer=on", "hv-tlbflush=on", "hv-ipi=on", "hv-frequencies=on", "hv-reset=on",
@@ -78,7 +78,11 @@ func (m thirdMachine) apply(args []string) []string {
 			properties = vmCPUFeatures[name].with
 		}
 		for _, p := range properties {
-			args = append(args, "-global", "x86_64-cpu."+p)
+			if option := "x86_64-cpu." + p; name == "hyperv" { // an emulating qemu would not start
+				args = append(args, optionIf(fmt.Sprintf(`"%s" == %q`, accelerator, AcceleratorKVM), "-global", strconv.Quote(option))...)
+			} else {
+				args = append(args, "-global", option)
+			}
 		}
 	}
 	return args

@@ -53,7 +53,7 @@ spec:
           o.spec.?topologySpreadConstraints.orValue([]).exists(c, c.topologyKey.matches("(?i)nomad|kubelet"))) ||
         [o.?metadata.?labels.orValue({}), o.?metadata.?annotations.orValue({}), o.?spec.?nodeSelector.orValue({})]
           .exists(keys, size(keys) <= 500 && keys.exists(k, k.matches("(?i)nomad|kubelet") ||
-          k in ["allow-change.nomad-kubelet.io/","address-pinned","affinities","burst","constraints","consul-export","consul-import","consul-port","consul-service","consul-tag","image-checksum","network-policies","node","nomad-import","nomad-port","nomad-tag","run","sandbox-network","site","vm-address","vm-cds","vm-cmdline","vm-cpu-topology","vm-definition","vm-disk-bus","vm-firmware","vm-firmware-vars","vm-hugepages","vm-image-path","vm-initrd","vm-kernel","vm-network","vm-network-card","vm-network-config","vm-on-stop","vm-pci-devices","vm-ready","vm-root-volume","vm-screen","vm-ssh-keys","vm-tpm","vm-user-data","vm-user-data-from"])))
+          k in ["allow-change.nomad-kubelet.io/","address-pinned","affinities","burst","constraints","consul-export","consul-import","consul-port","consul-service","consul-tag","image-checksum","network-policies","node","nomad-import","nomad-port","nomad-tag","run","sandbox-network","site","vm-address","vm-cds","vm-cmdline","vm-cpu-features","vm-cpu-topology","vm-definition","vm-disk-bus","vm-firmware","vm-firmware-vars","vm-hugepages","vm-image-path","vm-initrd","vm-kernel","vm-network","vm-network-card","vm-network-config","vm-on-stop","vm-pci-devices","vm-ready","vm-root-volume","vm-screen","vm-ssh-keys","vm-tpm","vm-user-data","vm-user-data-from"])))
   variables:
     # The chart adds the other RuntimeClasses that select a VM.
     - {name: vms, expression: '["nomad-vm"]'}
@@ -199,6 +199,7 @@ spec:
         "nomad-kubelet.io/vm-cds": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-cds"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/vm-cmdline": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-cmdline"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/vm-cpu": {"advised":[],"bare":[],"key":["nomad-kubelet.io/vm-cpu"],"right":["PersistentVolume's attributes"]},
+        "nomad-kubelet.io/vm-cpu-features": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-cpu-features"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/vm-cpu-topology": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-cpu-topology"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/vm-definition": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-definition"],"right":["Pod's annotations","PersistentVolume's attributes"]},
         "nomad-kubelet.io/vm-disk-bus": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-disk-bus"],"right":["Pod's annotations"]},
@@ -265,6 +266,7 @@ spec:
         "nomad-kubelet.io/vm-address": "^vmaddress$",
         "nomad-kubelet.io/vm-cds": "^vmcds$",
         "nomad-kubelet.io/vm-cmdline": "^vmcmdline$",
+        "nomad-kubelet.io/vm-cpu-features": "^vmcpufeatures$",
         "nomad-kubelet.io/vm-cpu-topology": "^vmcputopology$",
         "nomad-kubelet.io/vm-definition": "^vmdefinition$",
         "nomad-kubelet.io/vm-disk-bus": "^vmdiskbus$",
@@ -300,10 +302,10 @@ spec:
         "nomad-kubelet.io/sandbox in Pod's labels": ["nomad-kubelet.io/sandbox-network"],
         "nomad-kubelet.io/sandbox in workload's annotations": ["nomad-kubelet.io/sandbox-network"],
         "nomad-kubelet.io/sandbox in workload's labels": ["nomad-kubelet.io/sandbox-network"],
-        "nomad-kubelet.io/vm-cpu in Pod's annotations": ["nomad-kubelet.io/vm-cpu-topology"],
-        "nomad-kubelet.io/vm-cpu in Pod's labels": ["nomad-kubelet.io/vm-cpu-topology"],
-        "nomad-kubelet.io/vm-cpu in workload's annotations": ["nomad-kubelet.io/vm-cpu-topology"],
-        "nomad-kubelet.io/vm-cpu in workload's labels": ["nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in Pod's annotations": ["nomad-kubelet.io/vm-cpu-features","nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in Pod's labels": ["nomad-kubelet.io/vm-cpu-features","nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in workload's annotations": ["nomad-kubelet.io/vm-cpu-features","nomad-kubelet.io/vm-cpu-topology"],
+        "nomad-kubelet.io/vm-cpu in workload's labels": ["nomad-kubelet.io/vm-cpu-features","nomad-kubelet.io/vm-cpu-topology"],
         "nomad-kubelet.io/volume in Pod's annotations": ["nomad-kubelet.io/vm-root-volume"],
         "nomad-kubelet.io/volume in Pod's labels": ["nomad-kubelet.io/vm-root-volume"],
         "nomad-kubelet.io/volume in workload's annotations": ["nomad-kubelet.io/vm-root-volume"],
@@ -314,6 +316,7 @@ spec:
         "nomad-kubelet.io/vm-address",
         "nomad-kubelet.io/vm-cds",
         "nomad-kubelet.io/vm-cmdline",
+        "nomad-kubelet.io/vm-cpu-features",
         "nomad-kubelet.io/vm-cpu-topology",
         "nomad-kubelet.io/vm-definition",
         "nomad-kubelet.io/vm-disk-bus",

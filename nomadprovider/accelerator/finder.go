@@ -172,14 +172,20 @@ func oneLine(text string) string {
 
 // store writes a record into the client's metadata, and its result unless that is an earlier one.
 func (t test) store(ctx context.Context, r kvmtest.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	q := (&api.QueryOptions{}).WithContext(ctx)
+	now, err := t.Nomad.Nodes().Meta().Read(t.client.ID, q)
+	if err != nil {
+		return err
+	} else if set := now.Meta[translate.AcceleratorMeta]; set != "" && set != t.client.Accelerator {
+		return nil // an operator has set it during the test
+	}
 	meta := map[string]*string{kvmtest.Meta: new(r.String())}
 	if !r.Broken {
 		meta[translate.AcceleratorMeta] = &r.Result
 		t.Log.Info("tested KVM on a client", "client", t.client.Name, "works", r.Error == "", "cause", r.Error)
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-	defer cancel()
-	_, err := t.Nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: t.client.ID, Meta: meta},
-		(&api.QueryOptions{}).WithContext(ctx))
+	_, err = t.Nomad.Nodes().Meta().Apply(&api.NodeMetaApplyRequest{NodeID: t.client.ID, Meta: meta}, q)
 	return err
 }

@@ -171,7 +171,8 @@ func wait(ctx context.Context, nomad *api.Client, namespace, id string) (allocat
 			case a.ClientStatus == api.AllocClientStatusComplete && s != nil && !s.Failed && !s.FinishedAt.IsZero():
 				return "", "", nil
 			case a.ClientStatus == api.AllocClientStatusFailed:
-				return a.ID, failureOf(s), nil
+				failure, err := failureOf(s)
+				return a.ID, failure, err
 			case a.ClientStatus == api.AllocClientStatusLost, a.ClientStatus == api.AllocClientStatusComplete:
 				return "", "", errNotStarted
 			case s != nil && s.State == "running" && allocation == "":
@@ -181,14 +182,17 @@ func wait(ctx context.Context, nomad *api.Client, namespace, id string) (allocat
 	}
 }
 
-// failureOf returns what Nomad knows of a failed task.
-func failureOf(s *api.TaskState) string {
+// failureOf returns what Nomad knows of a failed task. An error means that it has not tried to start qemu.
+func failureOf(s *api.TaskState) (string, error) {
 	if s != nil {
 		for _, e := range s.Events {
-			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
-				return "Nomad cannot start qemu: " + e.DisplayMessage
+			switch e.Type {
+			case api.TaskSetupFailure:
+				return "", errors.New("the task was not set up: " + e.DisplayMessage)
+			case api.TaskDriverFailure:
+				return "Nomad cannot start qemu: " + e.DisplayMessage, nil
 			}
 		}
 	}
-	return "qemu has failed"
+	return "qemu has failed", nil
 }

@@ -91,6 +91,8 @@ type Run struct {
 	MachineType string `json:"machineType,omitempty"`
 	// UserNetwork is true if a VM does not start, because its saved memory needs a job with the network user.
 	UserNetwork bool `json:"userNetwork,omitempty"`
+	// EarlierMachine is true if a VM does not start, because its root disk needs a job with version 2 of the machine.
+	EarlierMachine bool `json:"earlierMachine,omitempty"`
 }
 
 // End describes one exit of a container.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -90,7 +91,7 @@ func (dv *deliverer) sendFiles(
 			f.VM.Guest.Servers, f.VM.Guest.Searches = network.DNS.Servers, slices.Concat(network.DNS.Searches, f.VM.Guest.Searches)
 		}
 	}
-	offerNewJob(f.VM)
+	offerNewJob(p.Pod, f.VM)
 	podaddress.Describe(f.VM, p.Admitted.Address)
 	f, size, err := dv.writer.Fit(ctx, p.Pod, f)
 	if _, excess := errors.AsType[*limits.Error](err); excess {
@@ -205,8 +206,13 @@ func (dv *deliverer) filesSent(pod *corev1.Pod, alloc string, sent files, err er
 }
 
 // offerNewJob tells the agent that it may hold a VM back. An earlier release would let the VM wait forever.
-func offerNewJob(vm *translate.VM) {
-	if vm != nil && vm.Machine.Root != nil && vm.Machine.Root.Suspend != nil {
-		vm.Machine.Root.Suspend.ReplacesJob = true
+func offerNewJob(pod *corev1.Pod, vm *translate.VM) {
+	if vm == nil || vm.Machine.Root == nil {
+		return
+	}
+	root := vm.Machine.Root
+	root.Asked = root.Definition > 0 && pod.Annotations[translate.AnnotationVMDefinition] == strconv.Itoa(root.Definition)
+	if root.Suspend != nil {
+		root.Suspend.ReplacesJob = true
 	}
 }

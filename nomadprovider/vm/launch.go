@@ -62,6 +62,9 @@ func (v *VM) beforeStart(qemu *qemuproc.Process) error {
 		err = v.files().CheckDrives(qemu)
 	}
 	if err == nil {
+		err = v.files().AlignDirect(qemu)
+	}
+	if err == nil {
 		err = livedisk.ForgetGrowth(v.files())
 	}
 	if err == nil {

@@ -163,11 +163,14 @@ func (v *VM) run(ctx context.Context, id string) error {
 	go func() { defer ended(); awaitExit(running, conn) }()
 	p := v.newProcess(running, qemu)
 	// Only a pod that has not run can get another job.
-	if m, err := v.machine(); err == nil && suspends(m) && run.Started.IsZero() {
-		run.UserNetwork = p.memory.NeedsUserNetwork(m.Root.Suspend)
-		if run.MachineType = p.memory.OtherMachineType(m.Root.Suspend); ctx.Err() != nil {
+	if m, err := v.machine(); err == nil && m.Root != nil && run.Started.IsZero() {
+		if run.EarlierMachine = v.files().NeedsEarlierMachine(m.Root); suspends(m) && !run.EarlierMachine {
+			run.UserNetwork = p.memory.NeedsUserNetwork(m.Root.Suspend)
+			run.MachineType = p.memory.OtherMachineType(m.Root.Suspend)
+		}
+		if ctx.Err() != nil {
 			return ctx.Err()
-		} else if run.MachineType != "" || run.UserNetwork {
+		} else if run.MachineType != "" || run.UserNetwork || run.EarlierMachine {
 			if err := v.record.Dir.Write(v.record.Name, run); err != nil {
 				return err
 			}

@@ -139,7 +139,7 @@ func TestVirtualMachineRootVolume(t *testing.T) {
 	ns := namespace(t, kube)
 	createClaim(t, ns, newClaim("root", "16Mi"))
 	debianFile(t, "/usr/bin/swtpm", "swtpm")
-	p := create(t, kube, ns, vmPod("first", suspending, func(p *corev1.Pod) {
+	p := create(t, kube, ns, vmPod("first", suspending, definition("2"), func(p *corev1.Pod) {
 		p.Spec.Containers[0].Image, p.Annotations[translate.AnnotationVMTPM] = devcluster.VMImagePath, "true"
 	}))
 	awaitFailedMount(t, p, time.Minute, "has 32 MiB, but the claim only 16 MiB: raise the claim's")
@@ -170,6 +170,11 @@ func TestVirtualMachineRootVolume(t *testing.T) {
 		t.Errorf("the second pod: got %q, want %q", got, want)
 	}
 	awaitEventWith(t, kube, p, "ImageIgnored", devcluster.VMImagePath)
+	// The volume is of version 3, as after a clone or an import of such a disk.
+	awaitEventWith(t, kube, p, "MachineTypeKept", "a job with version 2")
+	if machine := inGuest(t, p, "cat /sys/class/dmi/id/product_version"); !strings.Contains(machine, "i440fx") {
+		t.Errorf("the disk of version 2 has got the machine %s", machine)
+	}
 	deleteVM(t, p)
 }
 

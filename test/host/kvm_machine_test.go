@@ -1,6 +1,7 @@
 package host
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,6 +48,12 @@ func (s *site) createGuest(t *testing.T, name, volume string) {
 // has a memory of the model max.
 func (s *site) testOtherCPU(t *testing.T) {
 	run(t, "nomad", "node", "meta", "apply", "-node-id", s.client(t).ID, vmdefinition.CPUMeta+"=qemu64")
+	until(t, "the servers know the model", func() error {
+		if model := s.client(t).Meta[vmdefinition.CPUMeta]; model != "qemu64" {
+			return errors.New("got " + model)
+		}
+		return nil
+	})
 	s.createGuest(t, "common", "common")
 	s.await(t, "guest-common", "is ready", isReady)
 	awaitOutput(t, "common", "exec", "guest-common", "--", "sh", "-c", "echo common | tee /dev/note")

@@ -27,6 +27,10 @@ type Root struct {
 	// empty disk.
 	Image string `json:"image"`
 	Base  string `json:"base,omitempty"`
+	// Definition is the version of the machine, from 3 on. Asked is true if the pod names it, so that it also applies to
+	// the disk of an earlier machine.
+	Definition int  `json:"definition,omitempty"`
+	Asked      bool `json:"asked,omitempty"`
 	// Suspend is set if the end of the pod saves the VM's memory.
 	Suspend *Suspend `json:"suspend,omitempty"`
 }

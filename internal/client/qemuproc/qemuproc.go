@@ -46,6 +46,8 @@ type Drive struct {
 	ReadOnly bool
 	// Claim is true for the disk of a claim that the guest mounts.
 	Claim bool
+	// Direct is true if qemu opens the file with O_DIRECT.
+	Direct bool
 }
 
 // Uses reports whether a file is one of the drives.
@@ -127,6 +129,7 @@ func Parse(args []string) *Process {
 			p.Drives = append(p.Drives, Drive{
 				ID: d["id"], File: cmp.Or(d["file.filename"], d["file"]), ReadOnly: d["readonly"] == "on",
 				Raw: cmp.Or(d["driver"], d["format"]) == "raw", Claim: d["driver"] == "raw",
+				Direct: d["file.cache.direct"] == "on",
 			})
 		}
 	}

@@ -3,6 +3,7 @@ package admission
 import (
 	"fmt"
 	"maps"
+	"strings"
 
 	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
@@ -63,6 +64,11 @@ func checkSandboxedVM(pod *corev1.Pod, r Record, runtime translate.Runtime) erro
 	forbid(pod.Spec.HostIPC, "spec.hostIPC")
 	_, devices := pod.Annotations[translate.AnnotationVMPCIDevices] // qemu would stay root
 	forbid(devices, "metadata.annotations["+translate.AnnotationVMPCIDevices+"]")
+	const features = "nomad-kubelet.io/vm-cpu-features"
+	if asked := pod.Annotations[features]; strings.Contains(asked, "nested") || strings.Contains(asked, "pmu") {
+		rejections = append(rejections, translate.Rejection{Field: "metadata.annotations[" + features + "]",
+			Reason: "nested and pmu are not allowed in a sandbox: remove them"})
+	}
 	for _, c := range pod.Spec.Containers {
 		for _, p := range c.Ports {
 			forbid(p.HostPort != 0, fmt.Sprintf("spec.containers[%s].ports[%d].hostPort", c.Name, p.ContainerPort))

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -38,5 +39,21 @@ func MakeRaw(e agentapi.Entry) error {
 	}
 	return safefile.WithEntry(e.Disk, func(d *safedir.Dir, name string) error {
 		return d.Create(name, func(f *os.File) error { return f.Truncate(e.SizeMB * mebibyte) })
+	})
+}
+
+// AlignDirect rounds up the size of each claim's disk that qemu would refuse to write with direct I/O, such as an
+// imported one.
+func (dir Dir) AlignDirect(qemu *qemuproc.Process) error {
+	const block = 4096
+	return dir.ForClaimFiles(qemu, func(path string, d qemuproc.Drive) error {
+		if !d.Direct || !d.Raw || d.ReadOnly {
+			return nil
+		}
+		info, err := safefile.Stat(path)
+		if err != nil || info.Size()%block == 0 {
+			return err
+		}
+		return safefile.Truncate(path, info.Size()/block*block+block)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
@@ -22,6 +23,8 @@ import (
 const (
 	// ImageFile has the name of the image from which the root disk was made.
 	ImageFile = vmspec.State + "/image"
+	// MachineFile has the version of the machine, from 3 on. Unlike the attribute of a volume, a copy has it, too.
+	MachineFile = vmspec.State + "/machine"
 	// DataDisk is the disk of a claim that a VM has mounted.
 	DataDisk = vmspec.State + "/disk.img"
 )
@@ -69,10 +72,32 @@ func (dir Dir) makeRoot(ctx context.Context, root *vmspec.Root) error {
 	if err := dir.checkUnused(root); err != nil {
 		return err
 	}
+	if err := dir.noteMachine(root); err != nil {
+		return err
+	}
 	if err := dir.copyRoot(ctx, root, disk); err != nil {
 		return err
 	}
 	return safefile.Write(dir.Path(ImageFile), []byte(root.Image))
+}
+
+func (dir Dir) noteMachine(root *vmspec.Root) error {
+	if root.Definition == 0 {
+		return safefile.Remove(dir.Path(MachineFile))
+	}
+	return safefile.Write(dir.Path(MachineFile), []byte(strconv.Itoa(root.Definition)))
+}
+
+// NeedsEarlierMachine reports whether the guest of a root disk knows other hardware than the VM has. If the pod has asked
+// for that hardware, the disk belongs to it from now on.
+func (dir Dir) NeedsEarlierMachine(root *vmspec.Root) bool {
+	if root.Definition == 0 || dir.Has(MachineFile) {
+		return false
+	}
+	if root.Asked {
+		_ = dir.noteMachine(root) // a VM can start on a full disk, and the next pod tries again
+	}
+	return !root.Asked
 }
 
 // checkUnused returns an error if a claim without a root disk has files that are not a VM's.
@@ -81,7 +106,7 @@ func (dir Dir) checkUnused(root *vmspec.Root) error {
 		return errors.New("the claim has the raw disk of a mounted volume, which is not converted: " +
 			"use a new claim for the root disk, and keep this one in volumeMounts")
 	}
-	allowed := []string{vmspec.State + "/lost+found", vmspec.FirmwareVars, vmspec.TPMState}
+	allowed := []string{vmspec.State + "/lost+found", vmspec.FirmwareVars, vmspec.TPMState, MachineFile}
 	if image, err := safefile.ReadSmall(dir.Path(ImageFile)); err == nil && string(image) == root.Image {
 		allowed = append(allowed, ImageFile) // an earlier release writes it before the disk
 	}

@@ -16,8 +16,11 @@ import (
 var errNeedsKVM = errors.New("its saved memory needs KVM, which the Nomad client lacks. Repair KVM, and delete the pod. " +
 	"To drop the memory and boot from the disk, set the pod's annotation nomad-kubelet.io/vm-on-stop to shutdown")
 
-// CheckAccelerator returns an error if a qemu that waits would have the arguments of the saved memory with KVM, but
-// emulates. A boot would lose that memory, and a client often lacks KVM only for a while.
+// kvmFeatures is the word of CPUID in which KVM names its services.
+const kvmFeatures = "40000001.0.EAX"
+
+// CheckAccelerator returns an error if a qemu that waits would emulate, although its memory was saved with KVM.
+// A boot would lose that memory, and a client often lacks KVM only for a while.
 func CheckAccelerator(dir diskfile.Dir, qemu *qemuproc.Process) error {
 	if !qemu.Emulated {
 		return nil
@@ -26,13 +29,17 @@ func CheckAccelerator(dir diskfile.Dir, qemu *qemuproc.Process) error {
 	if saved, err := safefile.ReadSmall(dir.Path(diskfile.SavedFile)); err != nil || json.Unmarshal(saved, &then) != nil {
 		return nil // [Memory.Resume] reports a damaged one
 	}
+	if then.CPU != nil {
+		if then.CPU.Features[kvmFeatures] != 0 {
+			return errNeedsKVM
+		}
+		return nil
+	}
+	// The memory of an earlier release shows the accelerator only in its checksum.
 	withKVM := *qemu
 	withKVM.Args, withKVM.Machine.KVM, withKVM.Drives = slices.Clone(qemu.Args), true, nil
-	for i := len(qemu.Args) - 1; i > 0; i-- { // the last one counts
-		if rest, emulates := strings.CutSuffix(qemu.Args[i], ",accel=tcg"); emulates && qemu.Args[i-1] == "-machine" {
-			withKVM.Args[i] = rest + ",accel=kvm"
-			break
-		}
+	if i := slices.Index(withKVM.Args, "-machine") + 1; i > 0 && i < len(withKVM.Args) { // the first is the driver's
+		withKVM.Args[i] = strings.Replace(withKVM.Args[i], "accel=tcg", "accel=kvm", 1)
 	}
 	now, err := describe(dir, &withKVM, &vmspec.Suspend{Definition: then.Definition})
 	if err == nil && cmp.Or(then.Canonical, then.Devices) == cmp.Or(now.Canonical, now.Devices) {

@@ -82,6 +82,9 @@ func TestFingerprintOfDefinitions(t *testing.T) {
 		1: `{"definition":1,"qemu":"","devices":"487ee2c20d8202f69fb5b0b70d753d63b75259d805ff3690048e54303cba65b5",` +
 			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
 			`"local/vol-a.img":"262144 7"}}`,
+		3: `{"definition":3,"qemu":"","devices":"87a1c75a405e0eb837f05893fbaff4c6c8a131d3eadfaede7e083d403f5a28b3",` +
+			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
+			`"local/vol-a.img":"262144 7"}}`,
 		2: `{"definition":2,"qemu":"","devices":"87a1c75a405e0eb837f05893fbaff4c6c8a131d3eadfaede7e083d403f5a28b3",` +
 			`"guest":"a","disks":{"local/state/memory.qcow2":"262144 7","local/state/root.qcow2":"262144 7",` +
 			`"local/vol-a.img":"262144 7"}}`,

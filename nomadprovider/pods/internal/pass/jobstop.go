@@ -130,7 +130,7 @@ func (p *Pass) whoStopped() string {
 // A saved memory needs the machine type of the qemu that has booted its guest, and a newer qemu has another default. Only
 // the agent can read the memory, and on shared storage only when the pod has a job. So the agent holds such a VM back,
 // and the pod gets a second job that names the type. A new leader learns the type again in the same way. All this also
-// holds for a memory from the network user, when VMs get tap.
+// holds for a memory from the network user, when VMs get tap, and for a clone or an import of an earlier machine's disk.
 
 // The reasons of events for such a VM.
 const ReasonMachineType, ReasonNetwork = "MachineTypeKept", "NetworkKept"
@@ -139,11 +139,12 @@ const ReasonMachineType, ReasonNetwork = "MachineTypeKept", "NetworkKept"
 type MachineType struct {
 	Name        string
 	UserNetwork bool
+	Earlier     bool
 }
 
 // Apply changes the inputs of the pod's next job.
 func (m MachineType) Apply(pod *corev1.Pod, in *translate.Inputs) {
-	in.MachineType = m.Name
+	in.MachineType, in.EarlierMachine = m.Name, m.Earlier
 	class := ptr.Deref(pod.Spec.RuntimeClassName, "")
 	if runtime, ok := in.Node.Runtimes[class]; ok && m.UserNetwork {
 		in.Node.Runtimes, runtime.Config = maps.Clone(in.Node.Runtimes), maps.Clone(runtime.Config)
@@ -158,12 +159,16 @@ func (p *Pass) LacksMachineType() (m MachineType, why Cause) {
 	for _, k := range p.Containers {
 		switch {
 		case k.HasStarted():
+		case k.Run.EarlierMachine:
+			return MachineType{m.Name, m.UserNetwork, true}, Because(ReasonMachineType, "The VM's root disk is from an earlier "+
+				"version of the machine, so the pod gets a job with version 2. To choose one, set annotation "+
+				translate.AnnotationVMDefinition)
 		case k.Run.UserNetwork:
-			return MachineType{m.Name, true}, Because(ReasonNetwork,
+			return MachineType{m.Name, true, m.Earlier}, Because(ReasonNetwork,
 				"The VM was suspended with the network user, so the pod gets a job with that network instead of tap")
 		case k.Run.MachineType != "":
-			return MachineType{k.Run.MachineType, m.UserNetwork}, Because(ReasonMachineType, "The VM's saved memory is "+
-				"from another version of qemu, so the pod gets a job with machine type "+k.Run.MachineType)
+			return MachineType{k.Run.MachineType, m.UserNetwork, m.Earlier}, Because(ReasonMachineType,
+				"The VM's saved memory is from another version of qemu, so the pod gets a job with machine type "+k.Run.MachineType)
 		}
 	}
 	return m, Cause{}
