@@ -72,6 +72,8 @@ func (m thirdMachine) apply(args []string) []string {
 	m.c.config["accelerator"] = AcceleratorTCG
 	args = append(args, "-machine", "vmport=off,sata=off,smbus=off,accel="+accelerator, "-nodefaults", "-device", "VGA",
 		"-cpu", "max")
+	usesKVM := fmt.Sprintf(`"%s" == %q`, accelerator, AcceleratorKVM)
+	args = append(args, optionIf("!("+usesKVM+")", "-global", strconv.Quote("max-x86_64-cpu."+vmdefinition.EmulatedLeaves))...)
 	for _, name := range sortedKeys(vmCPUFeatures) {
 		properties := vmCPUFeatures[name].without
 		if slices.Contains(m.features(), name) {
@@ -79,7 +81,7 @@ func (m thirdMachine) apply(args []string) []string {
 		}
 		for _, p := range properties {
 			if option := "x86_64-cpu." + p; name == "hyperv" { // an emulating qemu would not start
-				args = append(args, optionIf(fmt.Sprintf(`"%s" == %q`, accelerator, AcceleratorKVM), "-global", strconv.Quote(option))...)
+				args = append(args, optionIf(usesKVM, "-global", strconv.Quote(option))...)
 			} else {
 				args = append(args, "-global", option)
 			}

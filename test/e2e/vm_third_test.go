@@ -60,6 +60,9 @@ func wantThirdMachine(t *testing.T, p *corev1.Pod) {
 	if got := inGuest(t, p, "grep -cwE 'svm|vmx' /proc/cpuinfo; true"); got != "0" {
 		t.Error("the guest has nested virtualization")
 	}
+	if got := inGuest(t, p, "grep -c 'TLB size' /proc/cpuinfo; true"); got != "1" {
+		t.Error("the CPU lacks its extended leaves")
+	}
 	flags := onClientMachine(t, `for fd in $1/fd/*; do
 		case $(readlink $fd) in */root.qcow2) awk '/^flags/ { print $2 }' $1/fdinfo/${fd##*/}; break; esac; done`, string(q))
 	if n, _ := strconv.ParseInt(strings.TrimSpace(flags), 8, 64); n&syscall.O_DIRECT == 0 {

@@ -26,8 +26,7 @@ func TestKVM(t *testing.T) {
 		runtimes: map[string]translate.Runtime{
 			"nomad-vm": {Driver: translate.DriverQemu, Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
 		},
-		// With two emulated CPUs, a guest of KVM resets at random.
-		flags: []string{"-cpu", "qemu64,+npt,+popcnt", "-m", "4096", "-smp", "1"},
+		flags: []string{"-cpu", "qemu64,+npt,+popcnt", "-m", "4096"},
 		files: []string{filepath.Join(devcluster.VMCache(testbed.Cache), "disk"), filepath.Join(testbed.Bin, "runsc")},
 		script: `grep -q Y /sys/module/kvm_amd/parameters/npt
 			mv /usr/local /srv; mkdir /usr/local; echo /srv/local /usr/local none bind >>/etc/fstab; mount /usr/local

@@ -25,6 +25,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/kvmstate"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fdsock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod/vmparts"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/vmnet"
@@ -162,10 +163,13 @@ func (v *vm) qemuArgs(parts vmparts.Parts, machine guestapi.Machine) []string {
 	if !v.KVM { // qemu would translate a program again for each new address
 		accelerator, faster = fmt.Sprint("tcg,tb-size=", vmpod.TranslatedMB), " norandmaps no5lvl no_timer_check"
 	}
+	cpu := "max,svm=off,vmx=off,pmu=off"
+	if accelerator != "kvm" {
+		cpu += "," + vmdefinition.EmulatedLeaves
+	}
 	memory := fmt.Sprint(vmpod.GuestMB(v.Pod), "M")
 	args := []string{
-		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-accel", accelerator,
-		"-cpu", "max,svm=off,vmx=off,pmu=off",
+		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-accel", accelerator, "-cpu", cpu,
 		"-smp", fmt.Sprint(min(max(v.CPUs, 1), int64(runtime.NumCPU()))), "-m", memory,
 		"-machine", "pc,vmport=off,memory-backend=ram", "-object", "memory-backend-memfd,id=ram,share=on,size=" + memory,
 		"-kernel", parts.Kernel, "-initrd", initrdFile, "-serial", "file:/proc/self/fd/1",

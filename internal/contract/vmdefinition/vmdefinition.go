@@ -43,6 +43,9 @@ const (
 	CPUMeta = "qemu_cpu"
 	// CPUAttribute is the key of the volumeAttributes with the value that [CPUMeta] had at the volume's creation.
 	CPUAttribute = "nomad-kubelet.io/vm-cpu"
+	// EmulatedLeaves is a property of an emulated CPU of the model max. Without it, svm=off also takes away the leaf of
+	// CPUID with the sizes of addresses, and programs crash in a guest with five levels of page tables.
+	EmulatedLeaves = "min-xlevel=0x8000000a"
 	// UnusedDisk is the file of the drive that Nomad's qemu driver adds. The guest does not see it.
 	UnusedDisk = "local/unused.qcow2"
 )
