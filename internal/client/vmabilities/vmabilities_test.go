@@ -8,7 +8,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 )
 
-// procfs stands for a file system without direct I/O.
+// procfs has no direct I/O.
 func TestDirectIO(t *testing.T) {
 	dir := t.TempDir()
 	found := Find(t.Context(), "/proc/self", dir+"/not/yet")
