@@ -12,7 +12,7 @@ import (
 func TestQemuArguments(t *testing.T) {
 	released := []any{"-m", "-smp", "-device", "-action", "-chardev", "-serial", "-mon", "-drive", "-netdev",
 		"-kernel", "-initrd", "-append"}
-	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc, -cpu, -uuid, -global"
+	const optional = "-S, -machine, -vnc, -tpmdev, -mem-path, -mem-prealloc, -cpu, -uuid, -global, -nodefaults"
 	for _, tc := range []struct {
 		qemu    string
 		allowed []any
@@ -42,7 +42,7 @@ func TestQemuArguments(t *testing.T) {
 		if tc.result != report.Warn {
 			continue
 		}
-		for i, meta := range []map[string]string{{"qemu_cpu": "max"}, {"qemu_firmware_options": "true"}} {
+		for i, meta := range []map[string]string{{"qemu_cpu": "max"}, {"qemu_firmware_options": "true"}, {"qemu_machine": "3"}} {
 			c.node.Meta = meta
 			qemuArguments(&r, "client", c, &agentSelf{Config: values{"Plugins": []any{plugin}}})
 			if got := r.Checks[1+i]; got.Result != report.Fail {

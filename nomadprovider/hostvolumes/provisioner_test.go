@@ -66,7 +66,7 @@ func TestPlaces(t *testing.T) {
 		}},
 	})
 	list := []Client{{ID: "0", Name: "drained"}, {ID: "1", Name: "b", Ready: true}, {ID: "2", Name: "a", Ready: true}}
-	list[1].CPUModel = "Nehalem"
+	list[1].CPUModel, list[1].VMDefinition = "Nehalem", vmdefinition.Latest
 	all := func() []Client { return slices.Clone(list) }
 	p := &provisioner{Options{Kube: kube, Agents: agents, Log: hclog.NewNullLogger(), Nodes: []Node{
 		{Name: "a", Clients: all}, {Name: "b", Clients: all}, {Name: "empty", Clients: func() []Client { return nil }},

@@ -19,6 +19,7 @@ func runWithDriver(t *testing.T, claim, args string) *testVM {
 	succeed(t, v.Prepare(t.Context(), suspendsIn(claim)))
 	v.manage()
 	v.awaitGuest()
+	v.wantEvent(reasonEmulated)
 	return v
 }
 
