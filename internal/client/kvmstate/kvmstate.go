@@ -26,8 +26,8 @@ func Starting() (done func(failed bool)) {
 	f, _ := os.OpenFile(failures, os.O_WRONLY|os.O_CREATE, 0o600) // after an error, the client keeps its result
 	return func(failed bool) {
 		if failed {
-			_, _ = fmt.Fprint(f, time.Now().Unix()/60)
+			_, _ = fmt.Fprint(f, time.Now().Unix()/60) // after an error, the client keeps its result
 		}
-		_ = f.Close()
+		_ = f.Close() // f can be nil, and nothing is buffered
 	}
 }
