@@ -45,8 +45,9 @@ func (s *site) testWayOutOfCalico(t *testing.T) {
 
 // testTalos adds a Node with the image of Talos. The pod network must not be installed yet.
 func (s *site) testTalos(t *testing.T) {
-	// The emulated cloud would delete a Node without a provider ID.
-	s.sh(t, `echo '{apiVersion: v1, kind: Node, spec: {podCIDR: 10.244.9.0/24, providerID: "nomad:other/nodes/talos"},
+	// The emulated cloud would delete a Node without a provider ID. kubectl 1.31 reads a leading brace as JSON.
+	s.sh(t, `echo '---
+{apiVersion: v1, kind: Node, spec: {podCIDR: 10.244.9.0/24, providerID: "nomad:other/nodes/talos"},
 		metadata: {name: talos, labels: {kubernetes.io/os: linux}}, status: {nodeInfo: {osImage: Talos (v1.11.2)}}}' |
 		kubectl create -f -`)
 	defer s.sh(t, "kubectl delete node talos")
