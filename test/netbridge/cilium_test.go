@@ -286,6 +286,8 @@ func (s *ciliumScene) policy(name string, p *pod, rules string) {
 
 // regularPolicies shows that Cilium knows a pod on Nomad only by its address.
 func (s *ciliumScene) regularPolicies(t *testing.T) {
+	// Cilium compiles its programs again after a change of the devices, and a policy waits for that. So does a new pod.
+	s.regularPod(s.nodes[0], "after-compilation")
 	const selectors = "[{podSelector: {matchLabels: {app: web}}}, {namespaceSelector: {}}]"
 	s.policy("selectors", s.db, "ingress: [{from: "+selectors+"}], egress: [{to: "+selectors+"}]")
 	expectDropped(t, s.web.NS, s.db.address())

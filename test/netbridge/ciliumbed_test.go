@@ -316,7 +316,7 @@ func (b *ciliumBed) regularPod(n *ciliumNode, name string) *pod {
 // nomadPod starts a pod on the Nomad client. Its name is its label "app".
 func (b *ciliumBed) nomadPod(name string) *pod {
 	object := b.lab.Pod(ciliumNamespace, name)
-	p, err := b.client.attach(b.lab.Allocate(policylab.JobID(object)))
+	p, err := b.client.attach(b.lab.Run(policylab.JobID(object)))
 	harness.Must(b.t, err)
 	p.Name = name
 	b.publish(object, p)

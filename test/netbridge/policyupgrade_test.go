@@ -49,7 +49,7 @@ func TestUpgradeOfPolicies(t *testing.T) {
 	addPod := func(release, app string) *pod {
 		object := l.Pod("shop", app)
 		program = release
-		p, err := h.attach(l.Allocate(policylab.JobID(object)))
+		p, err := h.attach(l.Run(policylab.JobID(object)))
 		l.Must(nil, err)
 		l.Publish(object, corev1.PodRunning, p.ip)
 		return p

@@ -84,7 +84,17 @@ func JobID(pod *corev1.Pod) string { return "k8s-lab-" + string(pod.UID) }
 
 // Allocate returns the allocation of a new job, whose task ends at once.
 func (l Lab) Allocate(id string, constraints ...*api.Constraint) string {
-	task := api.NewTask("t", "raw_exec").SetConfig("command", "/bin/true").Require(&api.Resources{CPU: new(1), MemoryMB: new(10)})
+	return l.allocate(id, api.NewTask("t", "raw_exec").SetConfig("command", "/bin/true"), constraints)
+}
+
+// Run returns the allocation of a new job, whose task lasts as long as Nomad. A pod on the network needs one, because
+// netbridge's agent releases the address of an allocation that has ended.
+func (l Lab) Run(id string) string {
+	return l.allocate(id, api.NewTask("t", "raw_exec").SetConfig("command", "/bin/sleep").SetConfig("args", []string{"1h"}), nil)
+}
+
+func (l Lab) allocate(id string, task *api.Task, constraints []*api.Constraint) string {
+	task.Require(&api.Resources{CPU: new(1), MemoryMB: new(10)})
 	task.LogConfig = &api.LogConfig{Disabled: new(true)}
 	job := api.NewBatchJob(id, id, "global", 50).AddDatacenter("*").AddTaskGroup(api.NewTaskGroup("g", 1).AddTask(task))
 	job.Constraints = constraints
