@@ -87,7 +87,7 @@ func (l Lab) Allocate(id string, constraints ...*api.Constraint) string {
 	return l.allocate(id, api.NewTask("t", "raw_exec").SetConfig("command", "/bin/true"), constraints)
 }
 
-// Run returns the allocation of a new job, whose task lasts as long as Nomad. A pod on the network needs one, because
+// Run returns the allocation of a new job, whose task runs for an hour. A pod on the network needs one, because
 // netbridge's agent releases the address of an allocation that has ended.
 func (l Lab) Run(id string) string {
 	return l.allocate(id, api.NewTask("t", "raw_exec").SetConfig("command", "/bin/sleep").SetConfig("args", []string{"1h"}), nil)
