@@ -30,9 +30,19 @@ func (c *call) oomKilled(counter string) bool {
 		return kills > 0
 	}
 	// systemd removes a cgroup as soon as it is empty. The kernel's log still names it.
+	_, killed := c.oomVictim()
+	return killed
+}
+
+// runcInit is the name of runc's process in a container, until it becomes the program.
+const runcInit = "runc:[2:INIT]"
+
+// oomVictim returns the name of the container's first process that the kernel has killed for lack of memory, if its log
+// has one; see dump_oom_victim in mm/oom_kill.c.
+func (c *call) oomVictim() (name string, killed bool) {
 	log, err := unix.Open("/dev/kmsg", unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return false
+		return "", false
 	}
 	defer unix.Close(log)
 	for buf := make([]byte, 8192); ; {
@@ -41,10 +51,12 @@ func (c *call) oomKilled(counter string) bool {
 			continue // the kernel has overwritten a message
 		}
 		if n <= 0 {
-			return false
+			return "", false
 		}
 		if _, cgroup, ok := bytes.Cut(buf[:n], []byte(",task_memcg=")); ok && bytes.Contains(cgroup, []byte(c.id)) {
-			return true
+			_, task, _ := bytes.Cut(cgroup, []byte(",task="))
+			task, _, _ = bytes.Cut(task, []byte(",pid="))
+			return string(task), true
 		}
 	}
 }

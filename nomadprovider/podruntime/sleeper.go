@@ -27,13 +27,15 @@ func (c *call) replaceFailed(spec, process object, messageFile string, reason er
 // explain adds the probable cause to an error of runc. If the kernel kills runc's process in the container, the error
 // can be almost any. Only those about the program and the working directory certainly have another cause.
 func explain(message string, memoryLimit int64) string {
-	if memoryLimit <= 0 || memoryLimit >= runcMemory || strings.Contains(message, "exec: ") ||
-		strings.Contains(message, "chdir ") {
+	if !tooSmallForRunc(memoryLimit) || strings.Contains(message, "exec: ") || strings.Contains(message, "chdir ") {
 		return message
 	}
 	return fmt.Sprintf("the memory limit of %dMi is probably too small for runc: set resources.limits.memory to at "+
 		"least %dMi: %s", memoryLimit>>20, runcMemory>>20, message)
 }
+
+// tooSmallForRunc reports whether runc itself can exceed a memory limit. 0 means no limit.
+func tooSmallForRunc(memoryLimit int64) bool { return memoryLimit > 0 && memoryLimit < runcMemory }
 
 // createSleeper makes the container run the sleeper process instead of its real program. When the sleeper
 // exits, Nomad restarts the container. The runtime then checks again whether the real program may start.

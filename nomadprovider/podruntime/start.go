@@ -39,13 +39,17 @@ func (c *call) start() error {
 	return nil
 }
 
-func (inRunc) started(m metadata) error {
+func (c inRunc) started(m metadata) error {
 	pid, err := readPID(m.PIDFile)
 	if err != nil {
 		return nil // somebody runs the runtime by hand; the shim always passes --pid-file
 	}
 	if err = procstart.Await(pid, startLimit); err != nil && !errors.Is(err, procstart.ErrEnded) {
 		_ = unix.Kill(pid, unix.SIGKILL) // fails if it has just ended
+	} else if err != nil && tooSmallForRunc(m.MemoryLimit) {
+		if victim, _ := c.oomVictim(); victim == runcInit {
+			return errors.New(explain("the kernel has killed runc before the program began", m.MemoryLimit))
+		}
 	}
 	return err
 }

@@ -1,14 +1,18 @@
 package podruntime
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -54,5 +58,50 @@ func TestKillBeforeStartNamesSmallLimit(t *testing.T) {
 	r := record(t, name)
 	if last := r.Last(); last == nil || !strings.Contains(last.Message, "memory limit of 30Mi is probably too small") {
 		t.Errorf("got the exit %+v", last)
+	}
+}
+
+// runc reports the start before execve(2), and needs memory for that call. A program that is killed just after it must
+// get no message about runc.
+func TestKillAfterStartNamesSmallLimit(t *testing.T) {
+	log, err := os.Open("/dev/kmsg")
+	need.That(t, err == nil, "the kernel's log")
+	log.Close()
+	for victim, want := range map[string]bool{"runc": true, "program": false} {
+		t.Run(victim, func(t *testing.T) {
+			c, name := newOfPod(t, runtimespec.Container{})
+			c.resources = map[string]any{"memory": map[string]any{"limit": 30 << 20, "swap": 30 << 20}}
+			c.args = []string{"dd", "if=/dev/zero", "of=/dev/null", "bs=100M", "count=1"}
+			if victim == "runc" {
+				c.args = append([]string{"true"}, slices.Repeat([]string{strings.Repeat("x", 100<<10)}, 18)...)
+				c.created = func() { leaveMemory(t, c, 1<<20) } // too little for a copy of the arguments
+			}
+			if _, err := c.run(""); err != nil {
+				t.Fatal(err)
+			}
+			r := record(t, name)
+			if last := r.Last(); last == nil || !last.OOMKilled ||
+				strings.Contains(last.Message, "memory limit of 30Mi is probably too small") != want {
+				t.Errorf("got the exit %+v", last)
+			}
+		})
+	}
+}
+
+// leaveMemory lowers the memory limit of a created container, so that it can get only some more bytes.
+func leaveMemory(t *testing.T, c *container, bytes int) {
+	pid, _ := os.ReadFile(c.pidFile()) // the next read reports the error
+	dir, counter := filepath.Split(memcgroup.OOMCounter(string(pid)))
+	usage, limit := "memory.usage_in_bytes", "memory.limit_in_bytes"
+	if counter == "memory.events" {
+		usage, limit = "memory.current", "memory.max"
+	}
+	text, readErr := os.ReadFile(dir + usage)
+	used, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err = cmp.Or(readErr, err); err == nil {
+		err = os.WriteFile(dir+limit, []byte(strconv.Itoa(used+bytes)), 0o644)
+	}
+	if err != nil {
+		t.Error(err)
 	}
 }
