@@ -231,6 +231,7 @@ test-two-nomads: ## Install a release for each of two Nomads, and lose one (as r
 test-consul: ## Run the acceptance test with a Consul (as root, not in CI)
 test-recovery: ## Follow docs/operate/recovery.md on an installation (as root, not in CI)
 test-recovery: bin/docker-29/runc
+test-consul test-recovery test-vm-command: storage-programs
 test-vm-command: ## Use each verb of kubectl nomad vm, kill restores, and measure (as root, not in CI)
 test-vm-command: TEST_FLAGS += -v
 test-vm-command test-two-nomads test-consul test-recovery install-demo install-steps: $(INSTALL_BINS)
@@ -247,7 +248,7 @@ test-gpus: $(INSTALL_BINS) gpu-programs
 .PHONY: install-sharing test-sharing
 test-sharing: ## Replace a database 20 times on clients that Nomad jobs keep full (as root, not in CI)
 test-sharing: TEST_FLAGS += -rolls=20
-install-sharing test-sharing: $(INSTALL_BINS) bin/runsc gpu-programs
+install-sharing test-sharing: $(INSTALL_BINS) storage-programs bin/runsc gpu-programs
 	$(call lanes,install,install-sharing)
 
 FROM ?= $(RELEASED)
