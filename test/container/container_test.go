@@ -34,8 +34,8 @@ type user struct {
 	exports string
 }
 
-func newUser(t testing.TB) *user {
-	u := &user{t: t, image: devimage.Build(t), engine: devimage.Isolated(t)}
+func newUser(t testing.TB, imageFlags ...string) *user {
+	u := &user{t: t, image: devimage.Build(t, imageFlags...), engine: devimage.Isolated(t)}
 	var err error
 	u.home, err = os.MkdirTemp("", "user") // others cannot enter that of t.TempDir
 	testbed.Must(t, err)

@@ -113,8 +113,8 @@ func (e *Engine) Run(tb testing.TB, script string) string {
 }
 
 // Build builds the image from the programs in bin, and returns its name. All later engines have it. It removes the
-// images of other programs.
-func Build(tb testing.TB) string {
+// images of other programs. flags are further ones of dev image.
+func Build(tb testing.TB, flags ...string) string {
 	tb.Helper()
 	need.Programs(tb, "micromamba")
 	debootstrap := []devcluster.Prerequisite{devcluster.Program("debootstrap", "debootstrap"), devcluster.DebianKeys()}
@@ -125,7 +125,7 @@ func Build(tb testing.TB) string {
 	work := tb.TempDir()
 	testbed.Must(tb, os.WriteFile(work+"/bases.sh", []byte(basesScript), 0o644))
 	e.Run(tb, fmt.Sprintf("cd %s; docker image inspect %s %s || sh bases.sh %[2]s %[3]s", work, debian, micromamba))
-	out := strings.Fields(e.Run(tb, testbed.Bin+"/nomad-kubelet dev image"+Flags))
+	out := strings.Fields(e.Run(tb, testbed.Bin+"/nomad-kubelet dev image"+Flags+" "+strings.Join(flags, " ")))
 	name := out[len(out)-1]
 	e.Run(tb, "docker images nomad-kubelet-dev --format '{{.Repository}}:{{.Tag}}' | "+
 		"sed /"+name+"/d | xargs -r docker rmi")
