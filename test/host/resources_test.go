@@ -38,9 +38,10 @@ func (s *site) testPodCgroup(t *testing.T) {
 	}
 	run(t, "kubectl", "delete", "pod", "shared-first")
 	until(t, "the slice is gone", func() error {
-		if left := run(t, onVM(slices)...); left != "" {
-			return errors.New(left)
+		left, err := try(onVM(slices)...) // find fails if a cgroup goes away under it
+		if err == nil && left != "" {
+			err = errors.New(left)
 		}
-		return nil
+		return err
 	})
 }
