@@ -136,7 +136,6 @@ func (c *call) create() error {
 	); err != nil {
 		return err
 	}
-	meta.MemoryLimit = memoryLimit(spec)
 	p, task := permission{start: true}, taskDir(mounts)
 	if want.Rule != nil {
 		meta.Name = assume.ContainerName(filepath.Base(filepath.Dir(task)), filepath.Base(task))
@@ -220,6 +219,7 @@ func (c *call) createProgram(d draft) error {
 			return err
 		}
 	}
+	meta.MemoryLimit = memoryLimit(spec) // the inputs can have changed it
 	if want.StdinOnce {
 		in, err := stdinrelay.Begin(c.id)
 		if err == nil {

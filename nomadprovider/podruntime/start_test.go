@@ -2,6 +2,7 @@ package podruntime
 
 import (
 	"cmp"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -41,10 +43,19 @@ func TestOnlyRunningProgramIsConfirmed(t *testing.T) {
 	}
 }
 
-// With a small memory limit, the kernel can kill runc's process before or after the end of "runc create".
+// With a small memory limit, the kernel can kill runc's process before or after the end of "runc create". After a
+// resize, the limit is that of the inputs, and Docker's is outdated.
 func TestKillBeforeStartNamesSmallLimit(t *testing.T) {
-	c, name := newOfPod(t, runtimespec.Container{})
-	c.resources = map[string]any{"memory": map[string]any{"limit": 30 << 20}}
+	want := runtimespec.Container{Inputs: true}
+	c, name := newOfPod(t, want)
+	c.resources = map[string]any{"memory": map[string]any{"limit": 64 << 20}}
+	dir, task := inputsOf(name, &want)
+	t.Cleanup(func() { os.RemoveAll(filepath.Dir(string(dir))) })
+	size := inputs.Size{Resources: runtimespec.Resources{MemoryLimit: 30 << 20}}
+	if err := errors.Join(os.MkdirAll(string(dir), 0o700), dir.Write(&inputs.Container{Task: task, Size: size}),
+		dir.WriteAlias(task, inputs.Alias{ID: "image"})); err != nil {
+		t.Fatal(err)
+	}
 	c.created = func() {
 		text, _ := os.ReadFile(c.pidFile()) // Atoi reports the error
 		pid, err := strconv.Atoi(string(text))
