@@ -155,7 +155,7 @@ func (a *Agents) Run(ctx context.Context) {
 			current := map[string]bool{}
 			for _, alloc := range allocs {
 				assigned[alloc.NodeID] = assigned[alloc.NodeID] || alloc.DesiredStatus == api.AllocDesiredStatusRun
-				current[alloc.ID] = alloc.ClientStatus == api.AllocClientStatusRunning
+				current[alloc.ID] = mayAnswer(alloc, connecting[alloc.ID] != nil)
 				if current[alloc.ID] && connecting[alloc.ID] == nil {
 					allocCtx, cancel := context.WithCancel(ctx)
 					connecting[alloc.ID] = cancel
@@ -170,6 +170,18 @@ func (a *Agents) Run(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// mayAnswer reports whether an agent is worth connecting to. seen is true if it is known to have run.
+//
+// A pending agent can run. If a server stalls, a client's report of a restart can arrive after that of the next start,
+// and the client does not repeat the latter. Only the first start is awaited: a request during it can make Nomad 1.6.3
+// refuse all later ones with "not started yet".
+func mayAnswer(alloc *api.AllocationListStub, seen bool) bool {
+	task := alloc.TaskStates[agentapi.Task]
+	started := seen || task != nil && !task.StartedAt.IsZero()
+	return alloc.ClientStatus == api.AllocClientStatusRunning ||
+		alloc.ClientStatus == api.AllocClientStatusPending && started
 }
 
 // list sends the allocations of a Nomad job to the channel: once at first, and again after each change.

@@ -95,7 +95,8 @@ func TestAgents(t *testing.T) {
 	log := hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Debug})
 	clients := nomadclients.New(nomad.Client, log, clock.RealClock{})
 	// The first writes of the client's metadata fail.
-	flaky, err := api.NewClient(&api.Config{Address: nomad.Address, HttpClient: &http.Client{Transport: &failMeta{}}})
+	late := &lateReport{next: &failMeta{}}
+	flaky, err := api.NewClient(&api.Config{Address: nomad.Address, HttpClient: &http.Client{Transport: late}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,19 +153,22 @@ func TestAgents(t *testing.T) {
 	read()
 
 	// Requests wait while the agent restarts.
-	before, _ := a.connection(client)
 	q := &api.QueryOptions{Namespace: agentapi.Namespace}
 	allocs, _, err := nomad.Client.Jobs().Allocations(agentapi.Job, false, q)
 	if err != nil || len(allocs) != 1 {
 		t.Fatalf("the agent has %d allocations (error: %v)", len(allocs), err)
 	}
 	running := &api.Allocation{ID: allocs[0].ID}
-	if err := nomad.Client.Allocations().Signal(running, q, agentapi.Task, "SIGKILL"); err != nil {
-		t.Fatal("kill the agent:", err)
+	for _, staysPending := range []bool{false, true} {
+		before, _ := a.connection(client)
+		late.arrived.Store(staysPending)
+		if err := nomad.Client.Allocations().Signal(running, q, agentapi.Task, "SIGKILL"); err != nil {
+			t.Fatal("kill the agent:", err)
+		}
+		nomadtest.Eventually(t, 20*time.Second, "the connection has ended",
+			func() bool { c, _ := a.connection(client); return c != before })
+		read()
 	}
-	nomadtest.Eventually(t, 20*time.Second, "the connection has ended",
-		func() bool { c, _ := a.connection(client); return c != before })
-	read()
 
 	if _, err := a.Log(t.Context(), client, agentapi.LogRequest{Name: "default_nothing_1/c"}); err == nil ||
 		!strings.Contains(err.Error(), "no log") {
