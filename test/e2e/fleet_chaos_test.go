@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/storagelab"
 )
 
@@ -68,7 +69,7 @@ func (f fleet) testChaos(t *testing.T, ns string) {
 		}
 		if t.Failed() {
 			plugins, _, _ := c.nomad.Jobs().PrefixList(storagelab.PluginJob) // only for the log
-			t.Log(c.describeJobs(plugins))
+			t.Log(c.describeClients(), c.describeJobs(plugins))
 		}
 	}()
 	eventually(t, 2*time.Minute, "all workloads have recovered", c.recoveredWithRoom)
@@ -79,6 +80,22 @@ func (f fleet) testChaos(t *testing.T, ns string) {
 	if got := len(f.namespaces()) > 0; got != *fleetPodNetwork {
 		t.Errorf("there are pods without a pause container: got %t, want %t", got, *fleetPodNetwork)
 	}
+}
+
+// describeClients returns what Nomad's servers know of the clients and their agents.
+func (c *chaos) describeClients() (text string) {
+	clients, _, clientsErr := c.nomad.Nodes().List(nil)
+	agents, _, agentsErr := c.nomad.Jobs().Allocations(agentapi.Job, true, &api.QueryOptions{Namespace: agentapi.Namespace})
+	if err := errors.Join(clientsErr, agentsErr); err != nil {
+		return err.Error()
+	}
+	for _, n := range clients {
+		text += fmt.Sprintf("\n%s is %s and %s", n.Name, n.Status, n.SchedulingEligibility)
+	}
+	for _, a := range agents {
+		text += fmt.Sprintf("\nthe agent on %s is %s since %s", a.NodeName, a.ClientStatus, timeOfDay(a.ModifyTime))
+	}
+	return text
 }
 
 func (c *chaos) count(what string) {
