@@ -137,9 +137,10 @@ func threadCores(words ...string) map[string]string {
 	return all
 }
 
-// No process of a pod has a core while another job reserves it, whichever of them has started first.
+// No process of a pod has a core while another job reserves it, whichever of them has started first. It runs alone,
+// because each other Nomad with the default cgroup_parent resets the cpuset of the shared cores.
 //
-//test:lane e2e-quiet test-vm-pods
+//test:lane e2e-alone test-vm-pods
 func TestReservedCores(t *testing.T) {
 	if runtime.NumCPU() < 2 {
 		t.Skip("the machine has one core")
