@@ -109,11 +109,19 @@ func (h *testCluster) testRestartsWithoutNomadKubelet(t *testing.T) {
 	await(t, h.kube, crash, 60*time.Second, "restarted", restarted(int32(restarts)))
 }
 
+// awaitKVMTest waits for the end of the client's test of KVM, whose guest can keep a core busy.
+func awaitKVMTest(t *testing.T) {
+	t.Helper()
+	kubectl(t, "wait", "node/"+devcluster.VirtualNode, "--timeout=2m",
+		`--for=jsonpath={.metadata.labels.nomad-kubelet\.io/kvm}`)
+}
+
 // An init container starts soon after the previous one has ended, and the main container after the last one.
 //
 //test:lane e2e-alone
 func TestContainerStartDelay(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
+	awaitKVMTest(t)
 	ns := namespace(t, kube)
 	dir, mount := diary(t)
 	script := markTime + "; sleep 1; " + markTime
@@ -149,9 +157,7 @@ func TestContainerStartDelay(t *testing.T) {
 //test:lane e2e-quiet
 func TestBackoffTiming(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
-	// So would the client's test of KVM, whose guest can keep a core busy.
-	kubectl(t, "wait", "node/"+devcluster.VirtualNode, "--timeout=2m",
-		`--for=jsonpath={.metadata.labels.nomad-kubelet\.io/kvm}`)
+	awaitKVMTest(t)
 	ns := namespace(t, kube)
 	script := markTime + "; exit 1"
 	for name, more := range map[string]option{
