@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -19,7 +17,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/cloudinit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmupload"
 )
@@ -179,26 +176,6 @@ func wholeGi(bytes int64) *resource.Quantity {
 	return resource.NewQuantity((bytes+1<<30-1)&^(1<<30-1), resource.BinarySI)
 }
 
-func (c *create) readUserData(stdin io.Reader) (err error) {
-	switch c.userDataFile {
-	case "":
-		return nil
-	case "-":
-		c.userData, err = io.ReadAll(io.LimitReader(stdin, corev1.MaxSecretSize+1))
-	default:
-		c.userData, err = os.ReadFile(c.userDataFile)
-	}
-	if err == nil && len(c.userData) > corev1.MaxSecretSize {
-		err = errors.New("it is larger than a Secret can be: shorten it to 1 MiB, or compress it with gzip")
-	} else if err == nil {
-		err = cloudinit.Validate(userDataVolume, c.userData)
-	}
-	if err != nil {
-		return fmt.Errorf("--user-data: %w", err)
-	}
-	return nil
-}
-
 // awaitingUpload returns the VM of an interrupted command with the same file, or nil.
 func awaitingUpload(all inventory, set *appsv1.StatefulSet) *machine {
 	image := set.Spec.Template.Spec.Containers[0].Image
@@ -275,23 +252,4 @@ func (c *create) print(s *session, set *appsv1.StatefulSet, secret *corev1.Secre
 		object.(metav1.Object).SetNamespace(s.overrides.Context.Namespace)
 	}
 	return writeManifest(s.out, c.output, objects...)
-}
-
-func (c *create) awaitLogin(ctx context.Context, st *start) error {
-	if err := st.untilReady(ctx); err != nil {
-		return err
-	}
-	next := []string{"console", c.name}
-	if c.keys != "" {
-		switch works, err := st.untilLogin(ctx, c.keys, c.diskFile != ""); {
-		case err != nil:
-			return fmt.Errorf("%w. If the image has no ssh server or no cloud-init, use --ssh-key none", err)
-		case works && c.keyFile != "":
-			next = []string{"ssh", c.name, "-i", privateKeyOf(c.keyFile)}
-		case works:
-			next[0] = "ssh"
-		}
-	}
-	fmt.Fprintf(st.out, "VM %s is running. To log in, run:\n  %s\n", c.name, st.hint(next...))
-	return nil
 }

@@ -178,3 +178,22 @@ func (st *start) recordHost(ctx context.Context, g guest, k knock) error {
 	}
 	return st.hostsOf(m).learn(g, k)
 }
+
+func (c *create) awaitLogin(ctx context.Context, st *start) error {
+	if err := st.untilReady(ctx); err != nil {
+		return err
+	}
+	next := []string{"console", c.name}
+	if c.keys != "" {
+		switch works, err := st.untilLogin(ctx, c.keys, c.diskFile != ""); {
+		case err != nil:
+			return fmt.Errorf("%w. If the image has no ssh server or no cloud-init, use --ssh-key none", err)
+		case works && c.keyFile != "":
+			next = []string{"ssh", c.name, "-i", privateKeyOf(c.keyFile)}
+		case works:
+			next[0] = "ssh"
+		}
+	}
+	fmt.Fprintf(st.out, "VM %s is running. To log in, run:\n  %s\n", c.name, st.hint(next...))
+	return nil
+}

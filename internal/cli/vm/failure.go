@@ -1,0 +1,34 @@
+package vm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func isReady(pod *corev1.Pod) bool {
+	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// failureOf returns why a pod will not get ready by waiting, if so.
+func failureOf(pod *corev1.Pod) (reason, message string) {
+	if pod.Status.Phase == corev1.PodFailed {
+		return cmp.Or(pod.Status.Reason, "Failed"), pod.Status.Message
+	}
+	for _, s := range pod.Status.ContainerStatuses {
+		if w := s.State.Waiting; w != nil && w.Reason != "" && w.Reason != "ContainerCreating" && w.Reason != "PodInitializing" {
+			if last := s.LastTerminationState.Terminated; last != nil {
+				return w.Reason, strings.TrimSpace(fmt.Sprintf("it has ended with exit code %d. %s", last.ExitCode, last.Message))
+			} else if w.Reason == "ErrImagePull" && !strings.Contains(w.Message, s.Image) {
+				return w.Reason, s.Image + ": " + w.Message
+			}
+			return w.Reason, w.Message
+		}
+	}
+	return "", ""
+}
