@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 )
 
 func isReady(pod *corev1.Pod) bool {
@@ -31,4 +32,27 @@ func failureOf(pod *corev1.Pod) (reason, message string) {
 		}
 	}
 	return "", ""
+}
+
+func (m *machine) state() string {
+	switch {
+	case m.suspended():
+		return "Suspended"
+	case m.pod == nil && !m.on():
+		return "Stopped"
+	case m.pod == nil:
+		return "Starting"
+	case m.pod.DeletionTimestamp != nil || !m.on():
+		return "Stopping"
+	case m.pod.Status.Phase == corev1.PodSucceeded:
+		return "Stopped"
+	case isReady(m.pod):
+		return "Running"
+	}
+	if reason, _ := failureOf(m.pod); reason != "" {
+		return reason
+	} else if s := m.pod.Status.ContainerStatuses; len(s) > 0 && ptr.Deref(s[0].Started, false) {
+		return "NotReady"
+	}
+	return "Starting"
 }

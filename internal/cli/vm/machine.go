@@ -258,26 +258,3 @@ func (m *machine) suspended() bool {
 	}
 	return m.template.Annotations[translate.AnnotationVMOnStop] == suspend && m.root() != nil && m.root().Spec.VolumeName != ""
 }
-
-func (m *machine) state() string {
-	switch {
-	case m.suspended():
-		return "Suspended"
-	case m.pod == nil && !m.on():
-		return "Stopped"
-	case m.pod == nil:
-		return "Starting"
-	case m.pod.DeletionTimestamp != nil || !m.on():
-		return "Stopping"
-	case m.pod.Status.Phase == corev1.PodSucceeded:
-		return "Stopped"
-	case isReady(m.pod):
-		return "Running"
-	}
-	if reason, _ := failureOf(m.pod); reason != "" {
-		return reason
-	} else if s := m.pod.Status.ContainerStatuses; len(s) > 0 && ptr.Deref(s[0].Started, false) {
-		return "NotReady"
-	}
-	return "Starting"
-}
