@@ -35,7 +35,7 @@ var (
 const (
 	// vmMiB is the guests' memory, and vmCmdline their kernel command line.
 	vmMiB     = 128
-	vmCmdline = "console=ttyS0 quiet panic=10"
+	vmCmdline = "console=ttyS0 quiet no_timer_check panic=10"
 	vmTimeout = 2 * time.Minute
 	// vmPort is the port of a guest's web server. A VM has started when its web server answers.
 	vmPort = 8080

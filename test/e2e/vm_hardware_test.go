@@ -114,7 +114,7 @@ func swtpmOf(volume string) (out []string) {
 func installerCD(t *testing.T) string {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", `mkdir cd; cp "$@" cd
-printf 'DEFAULT a\nLABEL a\nLINUX demo.vmlinuz\nINITRD demo.initrd\nAPPEND console=ttyS0 quiet from=cd\n' >cd/isolinux.cfg
+printf 'DEFAULT a\nLABEL a\nLINUX demo.vmlinuz\nINITRD demo.initrd\nAPPEND console=ttyS0 quiet no_timer_check from=cd\n' >cd/isolinux.cfg
 genisoimage -quiet -R -J -b isolinux.bin -no-emul-boot -boot-load-size 4 -boot-info-table -o cd.iso cd`, "sh",
 		devcluster.VMKernelPath, devcluster.VMInitrdPath, debianFile(t, "/usr/lib/ISOLINUX/isolinux.bin", "isolinux"),
 		debianFile(t, "/usr/lib/syslinux/modules/bios/ldlinux.c32", "syslinux-common"))

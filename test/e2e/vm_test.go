@@ -38,7 +38,7 @@ func vmPod(name string, opts ...option) *corev1.Pod {
 			translate.AnnotationVMKernel: devcluster.VMKernelPath,
 			translate.AnnotationVMInitrd: devcluster.VMInitrdPath,
 			// The last three shorten an emulated boot.
-			translate.AnnotationVMCmdline: "console=ttyS0 quiet panic=10 mitigations=off cryptomgr.notests no5lvl",
+			translate.AnnotationVMCmdline: "console=ttyS0 quiet panic=10 no_timer_check mitigations=off cryptomgr.notests no5lvl",
 		}
 		p.Spec.RuntimeClassName, p.Spec.TerminationGracePeriodSeconds = &class, &grace
 		p.Spec.Containers = []corev1.Container{{

@@ -188,7 +188,7 @@ kind: Pod
 metadata:
   name: vm
   labels: {caged: "true"}
-  annotations: {%s: %s, %s: %s, %s: console=ttyS0 quiet, %s: agent}
+  annotations: {%s: %s, %s: %s, %s: console=ttyS0 quiet no_timer_check, %s: agent}
 spec:
   runtimeClassName: nomad-vm
   nodeName: %s

@@ -218,7 +218,7 @@ func checkGuest(t *testing.T, c *devcluster.Cluster, kube *kubernetes.Clientset,
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{
 			translate.AnnotationVMKernel: devcluster.VMKernelPath, translate.AnnotationVMInitrd: devcluster.VMInitrdPath,
-			translate.AnnotationVMCmdline: "console=ttyS0 quiet panic=10",
+			translate.AnnotationVMCmdline: "console=ttyS0 quiet no_timer_check panic=10",
 			translate.AnnotationVMReady:   "agent",
 		}},
 		Spec: corev1.PodSpec{

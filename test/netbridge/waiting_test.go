@@ -50,7 +50,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: %s
-  annotations: {%s: %s, %s: %s, %s: console=ttyS0 quiet, %s}
+  annotations: {%s: %s, %s: %s, %s: console=ttyS0 quiet no_timer_check, %s}
 spec:
   runtimeClassName: nomad-vm
   nodeSelector: {type: virtual-kubelet}

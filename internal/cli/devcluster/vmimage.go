@@ -25,9 +25,10 @@ const (
 // vmImageFiles maps the installed path of each VM file to its file name in the cache directory.
 var vmImageFiles = map[string]string{VMImagePath: "disk", VMKernelPath: "vmlinuz", VMInitrdPath: "initrd"}
 
-// vmBootConfig is syslinux.cfg. The last two arguments shorten an emulated boot.
+// vmBootConfig is syslinux.cfg. The last two arguments shorten an emulated boot. The kernel's check of the timer fails
+// on a busy machine.
 const vmBootConfig = "DEFAULT demo\nPROMPT 0\nLABEL demo\n LINUX vmlinuz\n INITRD initrd\n" +
-	" APPEND console=ttyS0 quiet panic=10 cryptomgr.notests no5lvl\n"
+	" APPEND console=ttyS0 quiet panic=10 no_timer_check cryptomgr.notests no5lvl\n"
 
 const (
 	mebibyte  = 1 << 20
@@ -35,6 +36,8 @@ const (
 	// The partition starts at 1 MiB, as with common partitioning tools.
 	partitionStart = 1 * mebibyte
 	sectorSize     = 512
+	// vmLabel is at byte 43 of the partition.
+	vmLabel = "DEMO"
 )
 
 // VMCache returns the subdirectory of the cache that holds the demo VM.
@@ -118,7 +121,7 @@ func buildVMImage(ctx context.Context, work, out string) error {
 	partition := fmt.Sprintf("%s@@%d", disk, partitionStart)
 	sectors := fmt.Sprint(partitionStart / sectorSize)
 	for _, args := range [][]string{
-		{"mkfs.fat", "-F", "16", "--offset", sectors, "-h", sectors, "-n", "DEMO",
+		{"mkfs.fat", "-F", "16", "--offset", sectors, "-h", sectors, "-n", vmLabel,
 			disk, fmt.Sprint((imageSize - partitionStart) / 1024)},
 		{"mcopy", "-i", partition, kernel, "::vmlinuz"},
 		{"mcopy", "-i", partition, filepath.Join(work, "initrd"), filepath.Join(work, "syslinux.cfg"), "::"},

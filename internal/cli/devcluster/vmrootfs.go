@@ -71,6 +71,7 @@ done
 echo "<h1>Hello from a VM pod</h1><p>Linux $(uname -r), $(nproc)` +
 		` CPU, $(awk '/MemTotal/{print int($2/1024)}' /proc/meminfo) MiB</p>" >/www/index.html
 httpd -p 0.0.0.0:8080 -h /www
+/etc/home
 ! grep -qs public-keys /seed/meta-data || /etc/login
 acpid
 echo "demo-vm is up: Linux $(uname -r), http on port 8080` +
@@ -79,14 +80,19 @@ echo "demo-vm is up: Linux $(uname -r), http on port 8080` +
 [ ! -e /seed/vendor-data ] || sh /seed/vendor-data
 `,
 
-	// What cloud-init would do with ssh keys. The system is in memory, so /root gets 128 MiB of a disk that has grown.
+	// The system is in memory, so /root gets 128 MiB behind the image, if the disk has grown. A guest that boots from its
+	// kernel can have any other disk, and leaves that alone.
+	"etc/home": `#!/bin/sh
+[ "$(cat /sys/block/vda/serial)" = root ] && [ "$(cat /sys/block/vda/size)" -ge 327680 ] &&
+  [ "$(hexdump -s 1048619 -n 4 -e '4/1 "%c"' /dev/vda)" = ` + vmLabel + ` ] && insmod /lib/loop.ko || exit 0
+losetup -o 33554432 /dev/loop0 /dev/vda
+[ "$(hexdump -s 1080 -n 2 -e '"%x"' /dev/loop0)" = ef53 ] || mke2fs -b 4096 /dev/loop0 32768 >/dev/null
+mount -t ext4 /dev/loop0 /root
+`,
+
+	// What cloud-init would do with ssh keys.
 	"etc/login": `#!/bin/sh
 hostname "$(sed 's/.*"local-hostname":"\([^"]*\).*/\1/' /seed/meta-data)"
-if [ "$(cat /sys/block/vda/serial)" = root ] && [ "$(cat /sys/block/vda/size)" -ge 327680 ] && insmod /lib/loop.ko; then
-  losetup -o 33554432 /dev/loop0 /dev/vda
-  [ "$(hexdump -s 1080 -n 2 -e '"%x"' /dev/loop0)" = ef53 ] || mke2fs -b 4096 /dev/loop0 32768 >/dev/null
-  mount -t ext4 /dev/loop0 /root
-fi
 mkdir -p /root/.ssh /etc/ssh /dev/pts
 chmod 700 /root /root/.ssh
 mount -t devpts devpts /dev/pts

@@ -28,7 +28,7 @@ metadata:
     nomad-kubelet.io/vm-root-volume: root
     nomad-kubelet.io/vm-kernel: %[2]s
     nomad-kubelet.io/vm-initrd: %[3]s
-    nomad-kubelet.io/vm-cmdline: console=ttyS0 quiet
+    nomad-kubelet.io/vm-cmdline: console=ttyS0 quiet no_timer_check
 spec:
   runtimeClassName: nomad-vm
   nodeSelector: {type: virtual-kubelet}
