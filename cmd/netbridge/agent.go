@@ -27,7 +27,6 @@ or Consul at consul.address or CONSUL_HTTP_ADDR. The network keeps working while
 agent is stopped. A restart does not lose packets.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			return runAgent(cmd, file)
 		},
 	}

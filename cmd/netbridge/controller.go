@@ -24,7 +24,6 @@ For high availability, run several controllers. One of them is the leader. The n
 also works without a controller.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			return runController(cmd, file)
 		},
 	}

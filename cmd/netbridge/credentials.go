@@ -15,7 +15,6 @@ func newCredentialsCommand() *cobra.Command {
 		Use: "credentials FILE", Short: "Print the time left of the credentials in a controller's configuration, as JSON",
 		Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cmd.SilenceUsage = true
 			c, err := config.Load[controller.Config](args[0])
 			if err != nil {
 				return err

@@ -27,7 +27,6 @@ command changes nothing. The exit code is 1 if pods are at risk.`,
 			if format != "text" && format != "json" {
 				return fmt.Errorf("--output: %q must be text or json", format)
 			}
-			cmd.SilenceUsage = true
 			return runDoctor(cmd, d, file, format)
 		},
 	}

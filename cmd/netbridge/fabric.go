@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/connect"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/netstore"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nodedevice"
@@ -52,7 +52,6 @@ func newFabricCommand() *cobra.Command {
 		Short: "Show the settings",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			r, err := open()
 			if err != nil {
 				return err
@@ -72,8 +71,7 @@ func newFabricCommand() *cobra.Command {
 		Short: "Write the settings from a file, with defaults for missing ones",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
-			data, err := os.ReadFile(file)
+			data, err := textfile.Read(file)
 			if err != nil {
 				return err
 			}
@@ -113,7 +111,6 @@ func newEnrollCommand(open func() (*registry.Registry, error)) *cobra.Command {
 			if podCIDR.IsValid() {
 				ranges = append(ranges, podCIDR)
 			}
-			cmd.SilenceUsage = true
 			r, err := open()
 			if err != nil {
 				return err

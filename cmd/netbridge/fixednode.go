@@ -17,7 +17,6 @@ func newFixedNodeCommand() *cobra.Command {
 		Hidden: true, // only deploy/nomad/kube-proxy.nomad.hcl uses it
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cmd.SilenceUsage = true
 			api, err := connect.Kubernetes(kubeconfig, version)
 			if err != nil {
 				return fmt.Errorf("--kubeconfig: %w", err)

@@ -3,14 +3,12 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/cmdtree"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
@@ -22,24 +20,21 @@ var version = "0.0.0-dev"
 func main() {
 	version = versions.Own(version)
 	memcgroup.LimitHeap(3.0 / 4) // the rest is for the pages of the program, and for iptables
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := newRootCommand().ExecuteContext(ctx); err != nil {
+	if err := cmdtree.Main(newRootCommand(), os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "netbridge:", printable.Lines(err.Error(), "  "))
-		stop()
 		os.Exit(1)
 	}
 }
 
 func newRootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "netbridge",
-		Short:         "A pod network that connects a Kubernetes cluster and Nomad",
-		Version:       version,
-		SilenceErrors: true,
+		Use:     "netbridge",
+		Short:   "A pod network that connects a Kubernetes cluster and Nomad",
+		Version: version,
 	}
-	root.AddCommand(newAgentCommand(), newControllerCommand(), newStatusCommand(), newFabricCommand(),
-		newRemoveCommand(), newDoctorCommand(), newWireGuardCommand(), newCopyCommand(), newFixedNodeCommand(),
+	root.AddCommand(cmdtree.CleansUp(newAgentCommand()), cmdtree.CleansUp(newControllerCommand()),
+		cmdtree.CleansUp(newWireGuardCommand()), cmdtree.CleansUp(newFixedNodeCommand()))
+	root.AddCommand(newStatusCommand(), newFabricCommand(), newRemoveCommand(), newDoctorCommand(), newCopyCommand(),
 		newCredentialsCommand())
 	return root
 }

@@ -26,7 +26,6 @@ them. On a Nomad client, it also removes the CNI network and the node metadata
 The addresses of the machine stay reserved for it.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			cfg, err := config.Load[agent.Config](file)
 			if err != nil {
 				return err

@@ -24,7 +24,6 @@ func newStatusCommand() *cobra.Command {
 		Short: "Show the addresses, the peers and the problems of this machine",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			st, err := agent.FetchStatus(cmd.Context(), socket)
 			if err != nil {
 				return err

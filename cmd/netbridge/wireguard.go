@@ -21,7 +21,6 @@ socket in /var/run/wireguard. Run the command as a separate service: while it is
 stopped, this machine has no connection to the pod network.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			log := hclog.New(&hclog.LoggerOptions{
 				Name: "netbridge.wireguard", Level: hclog.LevelFromString(level), Output: os.Stderr,
 			})

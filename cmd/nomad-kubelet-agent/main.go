@@ -12,9 +12,8 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/signal"
-	"syscall"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/interrupt"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/inherited"
@@ -47,8 +46,7 @@ func run(args []string) error {
 	switch {
 	case len(args) == 0:
 		memcgroup.LimitHeap(3.0 / 8) // the files of pods can take half, and the programs that the agent runs the rest
-		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
-		defer stop()
+		ctx := interrupt.Catch(interrupt.Forever)
 		return agent.Run(ctx, version, logging.Named("nomad-kubelet-agent", os.Stderr, "info", ""))
 	case len(args) == 1 && args[0] == "pipe":
 		return agent.Pipe(agentapi.Socket(), os.Stdin, os.Stdout)

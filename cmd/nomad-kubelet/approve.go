@@ -19,7 +19,6 @@ func newApproveCommand() *cobra.Command {
 		Hidden: true, // only the Helm chart runs it
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			cfg, err := f.load()
 			if err != nil {
 				return err

@@ -12,9 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/install"
 )
 
@@ -30,13 +29,9 @@ var pathFlags = []string{"--program-dir", "--docker-config", "--nomad-config-dir
 
 // readClientFlags sets the flags of a file, except those that the command line has set. The file is optional.
 func readClientFlags(flags *pflag.FlagSet, file string) error {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
-	}
-	// Editors on Windows write a byte order mark, which can select UTF-16.
-	if data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
 	}
 	var seen []string
 	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(data))
@@ -72,7 +67,6 @@ flags for paths from /etc/` + clientFlagsFile + `, one on each line,
 such as --nomad-config-dir=/etc/nomad. The command line takes precedence.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			if err := requireLinux(cmd, runtime.GOOS); err != nil {
 				return err
 			}

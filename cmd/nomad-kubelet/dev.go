@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/cmdtree"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcontainer"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 )
@@ -36,9 +37,10 @@ CoreDNS is missing, the command downloads it from conda-forge with micromamba, m
 or conda. If etcd is missing, the command builds it with Go.`,
 	}
 	cmd.PersistentFlags().StringVar(&dir, "dir", ".dev", "state directory")
-	cmd.AddCommand(newDevUpCommand(&dir), newDevDownCommand(&dir), newDevStatusCommand(&dir), newDevDemoCommand(&dir))
+	cmd.AddCommand(cmdtree.CleansUp(newDevUpCommand(&dir)), cmdtree.CleansUp(newDevDemoCommand(&dir)))
+	cmd.AddCommand(newDevDownCommand(&dir), newDevStatusCommand(&dir))
 	cmd.AddCommand(newDevClientCommand(&dir), newDevLoadCommand(&dir), newDevImageCommand(&dir))
-	cmd.AddCommand(newDevRunCommand(&dir), newDevLogsCommand(&dir))
+	cmd.AddCommand(cmdtree.CleansUp(newDevRunCommand(&dir)), newDevLogsCommand(&dir))
 	cmd.AddCommand(linuxDevCommands(&dir)...)
 	return cmd
 }
@@ -58,9 +60,8 @@ type devCluster interface {
 // errNoCluster means that a state directory has no cluster.
 var errNoCluster = errors.New("nothing is running")
 
-// openDev returns the cluster of a state directory. It also turns off the usage text, because the arguments are valid.
+// openDev returns the cluster of a state directory.
 func openDev(cmd *cobra.Command, dir string) (devCluster, error) {
-	cmd.SilenceUsage = true
 	if devcontainer.Has(dir) {
 		return openContainer(cmd, dir)
 	}
@@ -78,7 +79,6 @@ func newDevDownCommand(dir *string) *cobra.Command {
 		Short: "Stop all components, and delete everything except the cache and the logs",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			open := openDev
 			if container {
 				open = openContainer
@@ -150,9 +150,6 @@ func newDevClientCommand(dir *string) *cobra.Command {
 		Use:     "client",
 		Short:   "Stop, kill, cut off or restart a client of dev up --clients",
 		Example: "  nomad-kubelet dev client cut client-2\n  nomad-kubelet dev client start client-2",
-		// Without Args and RunE, an unknown action would print the help and succeed.
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	for _, action := range clientActions {
 		cmd.AddCommand(&cobra.Command{

@@ -90,7 +90,6 @@ func newDevImageCommand(dir *string) *cobra.Command {
 		Example: `  docker save -o dev.tar "$(nomad-kubelet dev image)"`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			image.CacheDir = filepath.Join(*dir, "cache")
 			name, err := image.Build(cmd.Context(), cmd.ErrOrStderr())
 			if err == nil {

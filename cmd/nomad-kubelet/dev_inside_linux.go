@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/cmdtree"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devinit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
@@ -17,7 +18,7 @@ import (
 func newDevInsideCommand(dir *string) *cobra.Command {
 	inside := &cobra.Command{Use: "inside", Short: "Commands for the container of --container", Hidden: true}
 	add := func(use, summary string, run func(*cobra.Command, []string) error) *cobra.Command {
-		cmd := &cobra.Command{Use: use, Short: summary, SilenceUsage: true, RunE: run}
+		cmd := &cobra.Command{Use: use, Short: summary, RunE: run}
 		inside.AddCommand(cmd)
 		return cmd
 	}
@@ -28,9 +29,7 @@ func newDevInsideCommand(dir *string) *cobra.Command {
 
 	add("await -- COMMAND", "Show the start, or repeat it", func(cmd *cobra.Command, args []string) error {
 		return devinit.Await(cmd.Context(), cmd.OutOrStdout(), func() error {
-			again := newRootCommand()
-			again.SetArgs(append([]string{"dev"}, args...))
-			return again.ExecuteContext(cmd.Context())
+			return cmdtree.Execute(cmd.Context(), newRootCommand(), append([]string{"dev"}, args...))
 		})
 	})
 	add("once -- COMMAND", "Be process 1 until the command ends", func(cmd *cobra.Command, args []string) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/cmdtree"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
@@ -20,7 +21,9 @@ import (
 
 // linuxDevCommands returns the subcommands of dev that only Linux has.
 func linuxDevCommands(dir *string) []*cobra.Command {
-	return []*cobra.Command{newDevNomadConfigCommand(dir), newDevProveCommand(dir), newDevInsideCommand(dir)}
+	return []*cobra.Command{
+		newDevNomadConfigCommand(dir), cmdtree.CleansUp(newDevProveCommand(dir)), cmdtree.CleansUp(newDevInsideCommand(dir)),
+	}
 }
 
 // localOptions returns the options for a cluster on this machine. Call release when that has started.
@@ -179,7 +182,6 @@ func newDevNomadConfigCommand(dir *string) *cobra.Command {
 		Example: `  sudo nomad agent -dev -config "$(nomad-kubelet dev nomad-config)"`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			path, err := devcluster.WriteAgentConfig(*dir)
 			if err == nil {
 				fmt.Fprintln(cmd.OutOrStdout(), path)

@@ -14,7 +14,6 @@ func newDevCommand() *cobra.Command {
 		Use:                "dev",
 		Short:              devSummary,
 		DisableFlagParsing: true,
-		SilenceUsage:       true,
 		RunE: func(*cobra.Command, []string) error {
 			return errors.New("dev is not part of the container image: use the program from the release archive")
 		},

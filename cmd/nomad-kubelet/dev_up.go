@@ -80,7 +80,6 @@ func (o *devFlags) add(cmd *cobra.Command) {
 
 // complete checks that the flags fit each other and the cluster that the state directory has.
 func (o *devFlags) complete(cmd *cobra.Command, dir string) (err error) {
-	cmd.SilenceUsage = true
 	o.Dir, o.Out = dir, cmd.OutOrStdout()
 	if !cmd.Flags().Changed("port-base") {
 		o.PortBase = 0

@@ -3,16 +3,14 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/cmdtree"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
@@ -27,15 +25,11 @@ var version = "0.0.0-dev"
 func main() {
 	version = versions.Own(version)
 	logging.Discard()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := newRootCommand().ExecuteContext(ctx); err != nil {
+	if err := cmdtree.Main(newRootCommand(), os.Args[1:]); err != nil {
 		if code, ok := vm.ExitCode(err); ok {
-			stop()
 			os.Exit(code)
 		}
 		fmt.Fprintln(os.Stderr, "nomad-kubelet:", printable.Lines(strings.TrimSpace(err.Error()), "  "))
-		stop()
 		os.Exit(1)
 	}
 }
@@ -52,10 +46,9 @@ func requireLinux(cmd *cobra.Command, goos string) error {
 
 func newRootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "nomad-kubelet",
-		Short:         "A Kubernetes node whose pods run on HashiCorp Nomad",
-		Version:       version,
-		SilenceErrors: true,
+		Use:     "nomad-kubelet",
+		Short:   "A Kubernetes node whose pods run on HashiCorp Nomad",
+		Version: version,
 	}
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
@@ -65,12 +58,13 @@ func newRootCommand() *cobra.Command {
 		root.AddCommand(commands...)
 	}
 	group("Try it", newDevCommand(), dryrun.Command())
-	group("Use it", vm.Command())
-	group("Install and remove", newClientSetupCommand(), newInstallCommand(), newNomadSetupCommand(), newUninstallCommand())
-	group("Check and operate", newStatusCommand(), newPodsCommand(), newTestCommand(),
+	group("Use it", cmdtree.CleansUp(vm.Command()))
+	group("Install and remove", newClientSetupCommand(), cmdtree.CleansUp(newInstallCommand()), newNomadSetupCommand(),
+		newUninstallCommand())
+	group("Check and operate", newStatusCommand(), newPodsCommand(), cmdtree.CleansUp(newTestCommand()),
 		volume.Command(), newBundleCommand())
-	group("Run without the Helm chart", newRunCommand(), newDoctorCommand())
-	root.AddCommand(newVersionCommand(), newApproveCommand())
+	group("Run without the Helm chart", cmdtree.CleansUp(newRunCommand()), newDoctorCommand())
+	root.AddCommand(newVersionCommand(), cmdtree.CleansUp(newApproveCommand()))
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "kubectl-nomad" {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl nomad"}
 	}

@@ -77,7 +77,6 @@ on this machine is unknown.`,
 func proveInContainer(
 	ctx context.Context, cmd *cobra.Command, dir string, image devcontainer.Image, opts prove.Options,
 ) (err error) {
-	cmd.SilenceUsage = true
 	if image.Nomad, err = exec.LookPath(image.Nomad); err != nil && !errors.Is(err, exec.ErrDot) {
 		return fmt.Errorf("%w: name the nomad program", err)
 	}

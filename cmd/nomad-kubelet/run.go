@@ -46,7 +46,6 @@ comes from --kubeconfig, the configuration, KUBECONFIG, or the in-cluster servic
 account.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cmd.SilenceUsage = true
 			return run(cmd, f)
 		},
 	}
@@ -163,9 +162,11 @@ func safeConfig(ctx context.Context, kube kubernetes.Interface, cfg *config.Conf
 // checkNomad logs the error and returns nil.
 func checkNomad(ctx context.Context, nomad *api.Client, cfg *config.Config, log hclog.Logger) error {
 	for _, vn := range cfg.VirtualNodes {
-		_, _, err := nomad.Jobs().List(&api.QueryOptions{Namespace: vn.Namespace, PerPage: 1})
+		_, _, err := nomad.Jobs().List((&api.QueryOptions{Namespace: vn.Namespace, PerPage: 1}).WithContext(ctx))
 		if err == nil {
 			continue
+		} else if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
 		if connect.Denied(err) {
 			return fmt.Errorf("nomad at %s rejects the token for namespace %q (virtual node %q): "+

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/cmdtree"
 )
 
 // serveAPI sets KUBECONFIG to an API server that has the given JSON for each path.
@@ -39,8 +41,7 @@ func outputOf(t *testing.T, args string) string {
 	root := newRootCommand()
 	root.SetOut(&out)
 	root.SetErr(&out)
-	root.SetArgs(strings.Fields(args))
-	err := root.ExecuteContext(t.Context())
+	err := cmdtree.Execute(t.Context(), root, strings.Fields(args))
 	return fmt.Sprint(out.String(), err)
 }
 

@@ -51,7 +51,6 @@ func setupFlags(cmd *cobra.Command, o *install.SetupOptions) {
 
 // connectAsAdmin connects to Kubernetes and Nomad, and prints their addresses.
 func connectAsAdmin(cmd *cobra.Command, k install.Kubectl) (*install.Clusters, error) {
-	cmd.SilenceUsage = true
 	c, err := install.Connect(cmd.Context(), k)
 	if err == nil {
 		fmt.Fprintf(cmd.OutOrStdout(), "Kubernetes: %s\nNomad:      %s\n\n", c.APIServer, c.Nomad.Address())

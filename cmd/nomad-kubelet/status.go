@@ -22,7 +22,6 @@ func outputFlag(cmd *cobra.Command) {
 		if *format != "text" && *format != "json" {
 			return fmt.Errorf("--output: %q must be text or json", *format)
 		}
-		cmd.SilenceUsage = true
 		return nil
 	}
 }
@@ -146,7 +145,6 @@ func newBundleCommand() *cobra.Command {
 		Short: "Write an archive for a bug report, without Secrets or the specs of your pods",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cmd.SilenceUsage = true
 			k, _, err := s.Find(cmd.Context())
 			if err != nil {
 				return err

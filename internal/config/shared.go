@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/json"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/wrongtype"
 )
 
@@ -24,7 +24,7 @@ type File[T any] interface {
 
 // Load reads a configuration file, sets the defaults, and validates the result. An error names the invalid key.
 func Load[T any, F File[T]](file string) (F, error) {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file)
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/wrongtype"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -52,7 +52,7 @@ func isValues(data []byte) bool {
 // LoadOrValues is [Load], but also takes a values file of the Helm chart, which it recognizes by the key config. The
 // virtual nodes then get what deploy/kubernetes/templates/config.yaml adds, except for what it looks up in the cluster.
 func LoadOrValues(file string) (*Config, error) {
-	data, _ := os.ReadFile(file) // Load reports the error
+	data, _ := textfile.Read(file) // Load reports the error
 	if !isValues(data) {
 		return Load[Config](file)
 	}

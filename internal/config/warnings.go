@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 )
 
 // Warning describes a setting that does not do what it seems to. It is no error, so that existing files keep working.
@@ -44,7 +44,7 @@ func LogWarnings(log hclog.Logger, all []Warning) {
 // FileWarnings returns what [Decode] and [DecodeSome] leave out of a file. That can be the cause of a later error. It
 // returns nothing for a file that it cannot read.
 func FileWarnings(path string) []Warning {
-	data, _ := os.ReadFile(path)
+	data, _ := textfile.Read(path)
 	return slices.Concat(DocumentWarnings(path, data), keyWarnings(path, data), unknownValues(path, data))
 }
 

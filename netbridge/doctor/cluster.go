@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ippools"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
@@ -34,7 +35,7 @@ type cluster struct {
 func (d *Doctor) inspectCluster(ctx context.Context) cluster {
 	var c cluster
 	c.file, c.types, c.err = plugins(d.CNIDir)
-	if data, err := os.ReadFile(d.FlannelEnv); err == nil {
+	if data, err := textfile.Read(d.FlannelEnv); err == nil {
 		c.flannel = map[string]string{}
 		for line := range strings.Lines(string(data)) {
 			if k, v, ok := strings.Cut(strings.TrimSpace(line), "="); ok {

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"k8s.io/klog/v2"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 )
 
 // reloader sends HTTP requests with the current token and certificates. Before each request, it checks whether their
@@ -79,7 +81,7 @@ func readToken(key, path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
-	token, err := os.ReadFile(path)
+	token, err := textfile.Read(path)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", key, err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 )
 
@@ -184,8 +185,10 @@ func (c *Cluster) ManagementTokenFile() string {
 func (c *Cluster) NomadClient() (*api.Client, error) {
 	// Do not use api.DefaultConfig: it would read NOMAD_TOKEN and other variables from the user's environment.
 	cfg := &api.Config{Address: c.NomadAddress(), TLSConfig: cmp.Or(c.opts.NomadTLS, &api.TLSConfig{})}
-	if token, err := os.ReadFile(c.ManagementTokenFile()); err == nil {
+	if token, err := textfile.Read(c.ManagementTokenFile()); err == nil {
 		cfg.SecretID = strings.TrimSpace(string(token))
+	} else if errors.Is(err, textfile.ErrTooLarge) {
+		return nil, fmt.Errorf("--nomad-token-file: %w", err)
 	}
 	return api.NewClient(cfg)
 }

@@ -1,15 +1,16 @@
 package devcluster
 
 import (
-	"os"
 	"strings"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 )
 
 // UserEnv returns an environment in which kubectl, nomad and helm connect to the cluster.
 func (c *Cluster) UserEnv() []string {
 	env := append(cleanEnv(),
 		"KUBECONFIG="+c.KubeconfigFile(), "NOMAD_ADDR="+c.NomadAddress(), "NOMAD_CLI_SHOW_HINTS=false")
-	if token, err := os.ReadFile(c.ManagementTokenFile()); err == nil {
+	if token, err := textfile.Read(c.ManagementTokenFile()); err == nil {
 		env = append(env, "NOMAD_TOKEN="+strings.TrimSpace(string(token)))
 	}
 	return env

@@ -10,11 +10,11 @@ import (
 	"maps"
 	"net"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devspec"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmimages"
@@ -47,9 +47,6 @@ type Cluster struct {
 
 // Read reads a values file or a configuration file. It writes to out which of its keys the cluster does not use.
 func Read(file string, cluster Cluster, out io.Writer) (*Values, error) {
-	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() { // it is read several times
-		return nil, fmt.Errorf("%s is no regular file: save the values in one", file)
-	}
 	whole, err := config.LoadOrValues(file)
 	for _, w := range config.FileWarnings(file) { // one of them can be the cause of the error
 		fmt.Fprintln(out, "Warning:", w)
@@ -64,7 +61,7 @@ func Read(file string, cluster Cluster, out io.Writer) (*Values, error) {
 		return nil, fmt.Errorf("%s: virtualNodes: a development cluster has room for %d, not %d: remove some from a copy",
 			file, maxNodes, n)
 	}
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}

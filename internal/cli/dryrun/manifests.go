@@ -1,6 +1,7 @@
 package dryrun
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
@@ -10,9 +11,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	kubejson "sigs.k8s.io/json"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/wrongtype"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -78,12 +79,16 @@ func newManifests(namespace string, own site.Name) *manifests {
 // parse reads YAML or JSON documents as kubectl does (k8s.io/cli-runtime/pkg/resource/visitor.go). An unknown
 // field is an error. name is used in errors.
 func (m *manifests) parse(name string, r io.Reader) error {
-	// A byte order mark selects UTF-16, which PowerShell writes.
-	r = transform.NewReader(r, unicode.BOMOverride(unicode.UTF8.NewDecoder()))
-	text, err := io.ReadAll(io.LimitReader(r, int64(inputBytes.most-m.textBytes+1)))
-	m.textBytes += len(text)
-	if err = cmp.Or(err, inputBytes.check(m.textBytes)); err != nil {
+	text, err := textfile.ReadFrom(r, inputBytes.most-m.textBytes)
+	if errors.Is(err, textfile.ErrTooLarge) {
+		err = inputBytes
+	}
+	if err != nil {
 		return fmt.Errorf("translate %s: %w", name, err)
+	}
+	m.textBytes += len(text)
+	if !utf8.Valid(text) {
+		text = bytes.ToValidUTF8(text, []byte("\uFFFD")) // as kubectl does
 	}
 	docs := newDocuments(text)
 	for n := 1; ; n++ {

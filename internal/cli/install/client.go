@@ -19,6 +19,7 @@ import (
 	deploynomad "github.com/nomad-kubelet/nomad-kubelet/deploy/nomad"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/hcl1"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/nomadfiles"
@@ -109,7 +110,7 @@ func (c Client) Setup() (p ClientPlan, err error) {
 // peekAtDocker decodes Docker's configuration. It ignores errors: the file is optional, and setRuntimes reports one
 // that is unreadable or invalid.
 func (c Client) peekAtDocker(into any) {
-	data, _ := os.ReadFile(c.DockerConfig)
+	data, _ := textfile.Read(c.DockerConfig)
 	_ = json.Unmarshal(data, into) // setRuntimes reports it
 }
 
@@ -250,7 +251,7 @@ func DockerRuntime(file, program string) (p Plan, err error) {
 // The step removes a runtime whose entry is nil. All other settings stay the same.
 func (c Client) setRuntimes(p *Plan, entries map[string]any) error {
 	settings, runtimes := map[string]json.RawMessage{}, map[string]any{}
-	data, err := os.ReadFile(c.DockerConfig)
+	data, err := textfile.Read(c.DockerConfig)
 	if len(bytes.TrimSpace(data)) > 0 {
 		err = json.Unmarshal(data, &settings)
 	}

@@ -10,13 +10,13 @@ import (
 	"io/fs"
 	"net"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/platform"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
@@ -54,7 +54,7 @@ type values struct {
 // readValues reads the chart's values file. It fails if the Nomad address or region in the file differs from the
 // environment variables NOMAD_ADDR and NOMAD_REGION.
 func (c *Clusters) readValues(path string) (*values, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: set --values, or restore the file with: helm get values -o yaml", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/interrupt"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
 )
 
@@ -75,11 +76,13 @@ func (s *session) confirm(yes bool, loss string) error {
 		return nil
 	}
 	fmt.Fprint(s.show.out, "Go on? [y/N] ")
-	answer, err := bufio.NewReader(s.in).ReadString('\n')
+	answer, err := interrupt.Await(func() (string, error) { return bufio.NewReader(s.in).ReadString('\n') })
 	if answer = strings.ToLower(strings.TrimSpace(answer)); answer == "y" || answer == "yes" {
 		return nil
 	} else if err != nil {
-		fmt.Fprintln(s.show.out)
+		if fmt.Fprintln(s.show.out); errors.Is(err, interrupt.Err) {
+			return fmt.Errorf("%w: nothing has changed", err)
+		}
 		return errors.New("nothing has changed: to go on without the question, add --yes")
 	}
 	return errors.New("nothing has changed")

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/transport/spdy"
 	"k8s.io/streaming/pkg/httpstream"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/interrupt"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -53,8 +54,11 @@ func (s *session) dial(ctx context.Context, pod *corev1.Pod, port int) (*tunnel,
 		return nil, err
 	}
 	plain := spdy.NewDialerForStreaming(upgrader, &http.Client{Transport: transport}, http.MethodPost, url)
-	session, _, err := portforward.NewFallbackDialerForStreaming(socket, plain, shouldFallBack).
-		Dial(portforward.PortForwardProtocolV1Name)
+	session, err := interrupt.Await(func() (httpstream.Connection, error) { // Dial takes no context
+		session, _, err := portforward.NewFallbackDialerForStreaming(socket, plain, shouldFallBack).
+			Dial(portforward.PortForwardProtocolV1Name)
+		return session, err
+	})
 	if err != nil {
 		return nil, err
 	}

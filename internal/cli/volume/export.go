@@ -60,7 +60,7 @@ func fileArgument(args []string) string {
 }
 
 func (c *call) export(cmd *cobra.Command, args []string) (err error) {
-	c.Claims, cmd.SilenceUsage = args[:1], true
+	c.Claims = args[:1]
 	var result volumeapi.Result
 	download := func(out io.Writer) (err error) {
 		result, err = c.run(cmd, func(m volumeapi.Message) (err error) {
@@ -91,7 +91,7 @@ func (c *call) export(cmd *cobra.Command, args []string) (err error) {
 
 // exportAll writes the archives of several claims. They get their names only when all are complete.
 func (c *call) exportAll(cmd *cobra.Command, dir string, claims []string) error {
-	c.Claims, cmd.SilenceUsage = claims, true
+	c.Claims = claims
 	var paths []string
 	for _, claim := range claims {
 		if len(validation.IsDNS1123Subdomain(claim)) > 0 {

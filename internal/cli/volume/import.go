@@ -31,7 +31,7 @@ The claim changes only when the whole archive is unpacked and checked.`,
 }
 
 func (c *call) upload(cmd *cobra.Command, args []string) error {
-	c.Claims, cmd.SilenceUsage = args[:1], true
+	c.Claims = args[:1]
 	in := cmd.InOrStdin()
 	if file := fileArgument(args); file != "" {
 		f, err := os.Open(file)

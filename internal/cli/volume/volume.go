@@ -23,8 +23,6 @@ func Command() *cobra.Command {
 The commands need only the API server, and no Nomad token. Each needs its own
 permission on the claim, which the roles admin and edit lack. See
 docs/storage/volume-command.md.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	c := &call{rules: clientcmd.NewDefaultClientConfigLoadingRules()}
 	flags := cmd.PersistentFlags()
@@ -50,7 +48,7 @@ type call struct {
 
 // run sends the request, shows notes and progress, and passes each message to handle.
 func (c *call) run(cmd *cobra.Command, handle func(volumeapi.Message) error) (volumeapi.Result, error) {
-	cmd.SilenceUsage, c.Verb = true, volumeapi.Verb(cmd.Name())
+	c.Verb = volumeapi.Verb(cmd.Name())
 	c.display.open(cmd.ErrOrStderr())
 	defer c.display.clear()
 	err := c.connect(cmd)
