@@ -1,56 +1,24 @@
 package vm
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/tools/remotecommand"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const sshPort = 22
-
-// A guest is what a VM says about itself through exec, and so without its network.
-type guest struct {
-	// user is the account with keys. It is empty if there is none.
-	user     string
-	hostKeys []ssh.PublicKey
-}
-
-// askGuest is the script for a [guest]. cloud-init also gives the keys to root, but only to print a refusal.
-const askGuest = `cat /etc/ssh/ssh_host_*_key.pub 2>/dev/null
-for f in /home/*/.ssh/authorized_keys /root/.ssh/authorized_keys; do [ ! -s "$f" ] || exec echo "$f"; done`
-
-var keyOwner = regexp.MustCompile(`(?m)^(?:/home)?/([a-z_][a-zA-Z0-9_.-]{0,31})/\.ssh/authorized_keys$`)
-
-// guestOf returns the zero value for a guest without exec.
-func (s *session) guestOf(ctx context.Context, pod *corev1.Pod) (g guest) {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	out, in := io.Pipe()
-	defer out.Close()
-	go func() {
-		in.CloseWithError(s.exec(ctx, pod, []string{"sh", "-c", askGuest}, remotecommand.StreamOptions{Stdout: in}))
-	}()
-	text, _ := io.ReadAll(io.LimitReader(out, 64<<10))
-	if found := keyOwner.FindSubmatch(text); found != nil {
-		g.user = string(found[1])
-	}
-	g.hostKeys = parseKeys(text)
-	return g
-}
 
 // A knock asks the ssh server of a VM whether it would accept a key. That needs no private key (RFC 4252, 7).
 type knock struct {
@@ -76,8 +44,10 @@ func (o offer) SignWithAlgorithm(r io.Reader, data []byte, _ string) (*ssh.Signa
 	return o.Sign(r, data)
 }
 
+var errNoServer = errors.New("no ssh server answers")
+
 // knock returns an error unless a server has shown its host key.
-func (s *session) knock(ctx context.Context, pod *corev1.Pod, user string, keys []ssh.PublicKey) (k knock, _ error) {
+func (s *session) knock(ctx context.Context, pod *corev1.Pod, user string, keys []authorizedKey) (k knock, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	t, err := s.dial(ctx, pod, sshPort)
@@ -87,7 +57,7 @@ func (s *session) knock(ctx context.Context, pod *corev1.Pod, user string, keys 
 	defer t.Close()
 	var offers []ssh.Signer
 	for _, key := range keys {
-		offers = append(offers, offer{key, &k})
+		offers = append(offers, offer{key.PublicKey, &k})
 	}
 	conn, _, _, err := ssh.NewClientConn(tunnelConn{t}, "vm", &ssh.ClientConfig{
 		User: cmp.Or(user, "root"), Auth: []ssh.AuthMethod{ssh.PublicKeys(offers...)},
@@ -106,8 +76,8 @@ func (s *session) knock(ctx context.Context, pod *corev1.Pod, user string, keys 
 		k.accepted = true
 		_ = conn.Close()
 	}
-	if k.hostKey == nil {
-		return k, fmt.Errorf("no ssh server answers at port %d: %w", sshPort, err)
+	if k.hostKey == nil || !k.accepted && ctx.Err() != nil {
+		return k, fmt.Errorf("%w at port %d: %w", errNoServer, sshPort, err)
 	}
 	return k, nil
 }
@@ -123,7 +93,7 @@ func (tunnelConn) SetWriteDeadline(time.Time) error { return nil }
 
 // verify returns an error if the server that has answered is not the guest's.
 func (g guest) verify(k knock) error {
-	same := func(key ssh.PublicKey) bool { return bytes.Equal(key.Marshal(), k.hostKey.Marshal()) }
+	same := func(key ssh.PublicKey) bool { return sameKey(key, k.hostKey) }
 	if len(g.hostKeys) > 0 && !slices.ContainsFunc(g.hostKeys, same) {
 		return fmt.Errorf("the ssh server shows the host key %s, which is not in the guest's /etc/ssh",
 			ssh.FingerprintSHA256(k.hostKey))
@@ -131,52 +101,109 @@ func (g guest) verify(k knock) error {
 	return nil
 }
 
-// keyPatience is how long an uploaded guest gets for our keys after its first sign of life. It may have no cloud-init.
+// keyPatience is how long a guest gets for our keys, if it may never take them.
 const keyPatience = 45 * time.Second
 
-// untilLogin waits until the guest accepts one of the keys. If that is optional, it gives up without an error.
-func (st *start) untilLogin(ctx context.Context, keys string, optional bool) (works bool, _ error) {
-	var g guest
-	var alive, tried time.Time
-	st.goal = "a login to VM " + st.vm.name
-	err := st.untilPod(ctx, func(pod *corev1.Pod) (bool, error) {
-		if time.Since(tried) < 500*time.Millisecond {
-			return false, nil
-		}
-		defer func() { tried = time.Now() }()
-		// Before its boot has ended, exec would wait for the guest.
-		if g.user == "" && (!alive.IsZero() || pod.Annotations[translate.AnnotationVMReady] != "") {
-			g = st.guestOf(ctx, pod)
-		}
-		var offered []ssh.PublicKey
-		if g.user != "" { // a server can lock out a caller after refused keys
-			offered = parseKeys([]byte(keys))
-		}
-		k, err := st.knock(ctx, pod, g.user, offered)
-		if alive.IsZero() && (err == nil || pod.Annotations[vmlan.Address] != "") {
-			alive = time.Now()
-		}
-		if works = err == nil && k.accepted; works {
-			if g.verify(k) != nil { // cloud-init has replaced the keys since
-				g = st.guestOf(ctx, pod)
-			}
-			return true, fail(st.recordHost(ctx, g, k))
-		} else if optional && !alive.IsZero() && time.Since(alive) > keyPatience {
-			st.show.note("The guest runs, but has not taken your ssh key. Log in with one of its own accounts.")
-			return true, nil
-		}
-		return false, cmp.Or(err, errors.New("the guest does not accept your ssh key"))
-	})
-	return works, err
+// errKeysNotTaken ends the wait for an uploaded guest, which may have no cloud-init.
+var errKeysNotTaken = errors.New("the guest runs, but has not taken your ssh key")
+
+// A login is the wait for a new guest to take its keys.
+type login struct {
+	keys []authorizedKey
+	// uploaded is true for a guest with its own accounts.
+	uploaded bool
+	ask      func(*corev1.Pod) guest
+	knock    func(pod *corev1.Pod, user string, keys []authorizedKey) (knock, error)
+	now      func() time.Time
+
+	// guest and answer are the last results of ask and knock.
+	guest  guest
+	answer knock
+	// alive is the guest's first sign of life, and denied its first clear no.
+	alive, denied, next time.Time
+	// The pauses grow. sshd locks out an address after several refusals, and all logins share that of the tunnel.
+	askPause, knockPause time.Duration
 }
 
-// recordHost stores the host key of a new VM. Its root claim did not exist when the machine was read.
-func (st *start) recordHost(ctx context.Context, g guest, k knock) error {
-	m, _, err := st.find(ctx, st.vm.name)
+// poll returns true when the login works. After an error that is no [failure], it can be called again.
+func (l *login) poll(pod *corev1.Pod) (bool, error) {
+	if l.now().Before(l.next) {
+		return false, nil
+	}
+	pause, denied, err := l.try(pod)
+	if err == nil {
+		return true, nil
+	}
+	now := l.now()
+	if l.next = now.Add(pause); l.alive.IsZero() && (l.answer.hostKey != nil || pod.Annotations[vmlan.Address] != "") {
+		l.alive = now
+	}
+	if denied && l.denied.IsZero() {
+		l.denied = now
+	}
+	switch {
+	case l.uploaded && !l.alive.IsZero() && now.Sub(l.alive) > keyPatience:
+		return false, fail(errKeysNotTaken)
+	case denied && now.Sub(l.denied) > keyPatience && pod.Annotations[translate.AnnotationVMReady] == "cloud-init":
+		return false, fail(err) // cloud-init has finished
+	}
+	return false, err
+}
+
+// try makes one attempt. denied is true if the guest itself has said no.
+func (l *login) try(pod *corev1.Pod) (pause time.Duration, denied bool, err error) {
+	const short = 500 * time.Millisecond
+	// Before its boot has ended, exec would wait for the guest.
+	asks := !l.alive.IsZero() || pod.Annotations[translate.AnnotationVMReady] != ""
+	if asks {
+		l.guest = l.ask(pod)
+	}
+	a, found := l.guest.accounts.choose(l.keys, nil)
+	// The other keys may be right although sshd refuses them to us. It is enough that the account has them.
+	offered := slices.DeleteFunc(a.took(l.keys), func(k authorizedKey) bool { return !k.unconditional() })
+	if found || l.answer.hostKey == nil {
+		l.answer, err = l.knock(pod, a.Name, offered[:min(len(offered), 3)])
+	}
+	switch {
+	case err != nil && !errors.Is(err, errNoServer):
+		return short, false, err
+	case !found && l.guest.answered:
+		l.askPause = min(l.askPause+short, 5*time.Second)
+		return l.askPause, true, errors.New("no account of the guest has your ssh key. If the user-data has users, list " +
+			"default among them. If they have their own keys, or the image has no cloud-init, use --ssh-key none")
+	case err != nil:
+		return short, false, fmt.Errorf("%w. If the image has no ssh server, use --ssh-key none", err)
+	case !found:
+		return short, false, errors.New("the guest does not tell its accounts through exec. " +
+			"If the image has no cloud-init, use --ssh-key none")
+	case len(offered) > 0 && !l.answer.accepted:
+		l.knockPause = min(max(2*l.knockPause, 2*time.Second), 30*time.Second)
+		return l.knockPause, true, fmt.Errorf("the account %s has your ssh key, but the guest's ssh server refuses it", a.Name)
+	}
+	return 0, false, nil
+}
+
+// untilLogin waits until the guest accepts one of the keys, and stores what ssh must know of it.
+func (st *start) untilLogin(ctx context.Context, keys []authorizedKey, uploaded bool) error {
+	l := &login{
+		keys: keys, uploaded: uploaded, now: time.Now,
+		ask: func(pod *corev1.Pod) guest { return st.guestOf(ctx, pod) },
+		knock: func(pod *corev1.Pod, user string, keys []authorizedKey) (knock, error) {
+			return st.knock(ctx, pod, user, keys)
+		},
+	}
+	st.goal = "a login to VM " + st.vm.name
+	if err := st.untilPod(ctx, l.poll); err != nil {
+		return err
+	}
+	if l.guest.verify(l.answer) != nil { // cloud-init has replaced the keys since
+		l.guest = l.ask(st.vm.pod)
+	}
+	m, _, err := st.find(ctx, st.vm.name) // the root claim did not exist when the machine was read
 	if err != nil {
 		return err
 	}
-	return st.hostsOf(m).learn(g, k)
+	return st.hostsOf(m).learn(l.guest, l.answer)
 }
 
 func (c *create) awaitLogin(ctx context.Context, st *start) error {
@@ -184,16 +211,35 @@ func (c *create) awaitLogin(ctx context.Context, st *start) error {
 		return err
 	}
 	next := []string{"console", c.name}
-	if c.keys != "" {
-		switch works, err := st.untilLogin(ctx, c.keys, c.diskFile != ""); {
+	if keys := keysIn(c.keys); len(keys) > 0 {
+		switch err := st.untilLogin(ctx, keys, c.diskFile != ""); {
+		case errors.Is(err, errKeysNotTaken):
+			st.show.note("The guest runs, but has not taken your ssh key. Log in with one of its own accounts.")
 		case err != nil:
-			return fmt.Errorf("%w. If the image has no ssh server or no cloud-init, use --ssh-key none", err)
-		case works && c.keyFile != "":
-			next = []string{"ssh", c.name, "-i", privateKeyOf(c.keyFile)}
-		case works:
-			next[0] = "ssh"
+			return err
+		default:
+			next = c.loginWith(keys)
 		}
 	}
 	fmt.Fprintf(st.out, "VM %s is running. To log in, run:\n  %s\n", c.name, st.hint(next...))
 	return nil
+}
+
+// loginWith returns the verb that gives a shell in a guest with the keys.
+func (c *create) loginWith(keys []authorizedKey) []string {
+	var shells account
+	for _, key := range keys {
+		if !key.has("command", "from") {
+			shells.Grants = append(shells.Grants, key.grant())
+		}
+	}
+	if len(shells.Grants) == 0 {
+		return []string{"exec", c.name}
+	}
+	// Without -i, the verb finds the key in ~/.ssh or in the agent.
+	private := strings.TrimSuffix(c.keyFile, ".pub")
+	if isFile(private+".pub") && len(identitiesOf(private).opening(shells)) > 0 {
+		return []string{"ssh", c.name, "-i", private}
+	}
+	return []string{"ssh", c.name}
 }

@@ -3,30 +3,32 @@ package vm
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
-	"github.com/moby/sys/atomicwriter"
 	"github.com/spf13/cobra"
-	"golang.org/x/crypto/ssh"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/tools/clientcmd"
 	kubeexec "k8s.io/client-go/util/exec"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // sshFlags are those of that verb.
 type sshFlags struct {
 	identities, options []string
 	config, stdio       bool
+	// alias is the name by which ssh has found the entry that runs --stdio.
+	alias string
 }
 
 func sshCommand(f *flags) *cobra.Command {
@@ -36,16 +38,18 @@ func sshCommand(f *flags) *cobra.Command {
 		Long: `Log in to a VM with your own ssh.
 
 The connection goes through the API server. The host key is read from the
-guest once, and checked from then on. With the output of --config in
-~/.ssh/config, scp, rsync and editors reach the VM as NAME.NAMESPACE.vm.`,
+guest once, and checked from then on. With the entry of --config, scp, rsync
+and editors reach the VM as NAME.NAMESPACE.vm. See docs/vms/ssh.md.`,
 		Example: `  kubectl nomad vm ssh web -- uptime
-  kubectl nomad vm ssh web --config >> ~/.ssh/config
+  kubectl nomad vm ssh web --config >> ~/.ssh/vms   # with "Include vms" first in ~/.ssh/config
   scp notes.txt web.default.vm:`,
 	}, o.run)
 	cmd.Flags().StringArrayVarP(&o.identities, "identity", "i", nil, "private key, as for ssh")
 	cmd.Flags().StringArrayVarP(&o.options, "option", "o", nil, "option of ssh, such as RequestTTY=yes")
-	cmd.Flags().BoolVar(&o.config, "config", false, "print an entry for ~/.ssh/config")
+	cmd.Flags().BoolVar(&o.config, "config", false, "print an entry for ssh's configuration")
 	cmd.Flags().BoolVar(&o.stdio, "stdio", false, "be the ProxyCommand of that entry")
+	cmd.Flags().StringVar(&o.alias, "alias", "", "for --stdio: the host name that ssh was given")
+	cmd.Flag("alias").Hidden = true
 	cmd.MarkFlagsMutuallyExclusive("config", "stdio")
 	return cmd
 }
@@ -59,48 +63,100 @@ func (o *sshFlags) run(ctx context.Context, s *session, args []string) error {
 	if err != nil {
 		return err
 	}
-	hosts := s.hostsOf(m)
-	known, ok := hosts.user()
-	if !ok {
-		if t, err := s.dialSSH(ctx, m.pod); err == nil { // otherwise, the knock says why
-			_ = t.Close()
-		}
-		k, err := s.knock(ctx, m.pod, "", nil)
-		if err != nil {
-			return fmt.Errorf("VM %s: %w. To look at it, run %s", name, err, s.hint("console", name))
-		}
-		g := s.guestOf(ctx, m.pod)
-		if known, err = g.user, hosts.learn(g, k); err != nil {
-			return err
-		}
-	}
+	h := s.hostsOf(m)
+	h.setUnique(s.config.Host, s.contextName())
 	if o.stdio {
-		t, err := s.dialSSH(ctx, m.pod)
-		if err != nil {
-			return err
-		}
-		return t.join(s.in, s.out)
+		return o.proxy(ctx, s, m, h)
+	} else if err := s.meet(ctx, m, h); err != nil {
+		return err
 	}
-	settings, err := o.settings(s, m, hosts, cmp.Or(user, known))
+	proxy, err := o.proxyCommand(s, m)
 	if err != nil {
 		return err
-	} else if o.config {
-		_, err := fmt.Fprintf(s.out, "\nHost %s\n  %s\n", hosts.alias, strings.Join(settings, "\n  "))
+	}
+	keys := keysIn(m.pod.Annotations[translate.AnnotationVMSSHKeys])
+	login, err := o.loginSettings(ctx, h, user, keys, func() guest { return s.guestOf(ctx, m.pod) })
+	if err != nil {
 		return err
 	}
-	var words []string
-	for _, setting := range settings {
-		words = append(words, "-o", setting)
+	settings := slices.Concat(o.options, h.settings(proxy, runtime.GOOS), login)
+	if o.config {
+		return h.writeEntry(s.out, settings)
 	}
-	cmd := exec.Command("ssh", append(append(words, "--", hosts.alias), args[1:]...)...) // it gets Ctrl-C itself
+	cmd := sshProcess(ctx, h, settings, args[1:])
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.in, s.out, s.show.out
 	err = cmd.Run()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ctx.Err() != nil {
+		return context.Cause(ctx)
+	} else if ok {
+		if exit.ExitCode() == sshFailure {
+			_ = h.storeAccounts(nil) // they may have changed. The error of ssh matters more
+		}
 		return kubeexec.CodeExitError{Err: err, Code: exit.ExitCode()}
 	} else if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%w: install OpenSSH's client, or use %s", err, s.hint("exec", name))
 	}
 	return err
+}
+
+func (s *session) contextName() string {
+	raw, _ := s.kubeconfig().RawConfig() // connect has read it
+	return cmp.Or(s.overrides.CurrentContext, raw.CurrentContext)
+}
+
+// sshFailure is the exit code of ssh for its own errors.
+const sshFailure = 255
+
+func sshProcess(ctx context.Context, h *host, settings, command []string) *exec.Cmd {
+	// A connection that the user's ControlMaster keeps may be that of another VM, or of another user of the cluster.
+	settings = append(slices.Clip(settings), "ControlPath none")
+	if len(command) > 0 {
+		settings = append(settings, "RemoteCommand none")
+	}
+	cmd := exec.CommandContext(ctx, "ssh", slices.Concat(optionWords(settings), []string{"--", h.unique}, command)...)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that ssh restores the terminal
+	cmd.WaitDelay = time.Second
+	return cmd
+}
+
+func optionWords(settings []string) (words []string) {
+	for _, setting := range settings {
+		words = append(words, "-o", setting)
+	}
+	return words
+}
+
+// meet stores the host keys of a VM, unless they are known.
+func (s *session) meet(ctx context.Context, m *machine, h *host) error {
+	if h.known() {
+		return nil
+	}
+	if t, err := s.dialSSH(ctx, m.pod); err == nil { // otherwise, the knock says why
+		_ = t.Close()
+	}
+	k, err := s.knock(ctx, m.pod, "", nil)
+	if err != nil {
+		return fmt.Errorf("VM %s: %w. To look at it, run %s", m.name, err, s.hint("console", m.name))
+	}
+	g := s.guestOf(ctx, m.pod)
+	if ctx.Err() != nil { // the guest may well have exec
+		return context.Cause(ctx)
+	}
+	return h.learn(g, k)
+}
+
+// proxy is the body of --stdio.
+func (o *sshFlags) proxy(ctx context.Context, s *session, m *machine, h *host) error {
+	if err := h.checkAlias(o.alias); err != nil {
+		return err
+	} else if err := s.meet(ctx, m, h); err != nil {
+		return err
+	}
+	t, err := s.dialSSH(ctx, m.pod)
+	if err != nil {
+		return err
+	}
+	return t.join(s.in, s.out)
 }
 
 // bootPatience is how long after its start a VM may lack an ssh server. A pod without a probe is ready before its boot.
@@ -127,84 +183,86 @@ func (s *session) dialSSH(ctx context.Context, pod *corev1.Pod) (*tunnel, error)
 	}
 }
 
-// settings returns lines of ssh_config. For most keywords, the first line counts.
-func (o *sshFlags) settings(s *session, m *machine, hosts knownHosts, user string) ([]string, error) {
+// proxyCommand returns the words that run --stdio for a VM.
+func (o *sshFlags) proxyCommand(s *session, m *machine) ([]string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	proxy := append([]string{self, "vm", "ssh", "--stdio", m.name}, s.given()...)
-	if o.config { // the entry must outlast the shell, its directory and its context
-		if s.overrides.AuthInfo.Token != "" || s.overrides.AuthInfo.Password != "" {
-			return nil, errors.New("--config would print your credentials: put them into a kubeconfig")
+	proxy := append([]string{filepath.ToSlash(self), "vm", "ssh", "--stdio", m.name}, s.given()...)
+	set := func(flag, value string) {
+		proxy = append(slices.DeleteFunc(proxy, func(word string) bool { return strings.HasPrefix(word, flag) }), flag+value)
+	}
+	set("--namespace=", m.namespace)
+	set("--context=", s.contextName())
+	if !o.config {
+		return proxy, nil
+	} else if s.overrides.AuthInfo.Token != "" || s.overrides.AuthInfo.Password != "" {
+		return nil, errors.New("--config would print your credentials: put them into a kubeconfig")
+	}
+	// The entry must outlast the shell and its directory.
+	if files := s.rules.GetLoadingPrecedence(); len(files) == 1 {
+		file, _ := filepath.Abs(files[0]) // it was read
+		set("--kubeconfig=", filepath.ToSlash(file))
+	}
+	return proxy, nil
+}
+
+var userOption = regexp.MustCompile(`^\s*(?i:user)[\s=]+"?([^\s"]+)`)
+
+// loginSettings returns the lines of ssh_config with the account and its keys. user may be empty. keys are the VM's.
+func (o *sshFlags) loginSettings(
+	ctx context.Context, h *host, user string, keys []authorizedKey, ask func() guest,
+) (lines []string, _ error) {
+	for _, option := range slices.Backward(o.options) { // they come first, and the first one counts
+		if found := userOption.FindStringSubmatch(option); found != nil {
+			user = found[1]
 		}
-		raw, err := s.kubeconfig().RawConfig()
+	}
+	var own identities
+	var files []string
+	for _, name := range o.identities {
+		file, _ := filepath.Abs(name) // ssh reports a missing file
+		own, files = append(own, identitiesOf(file)...), append(files, file)
+	}
+	if len(files) == 0 {
+		own = ownIdentities(ctx, h.unique, o.options)
+	}
+	choose := func(all accounts) (account, bool) {
+		if user != "" {
+			return all.named(user), len(files) > 0 || len(own.opening(all.named(user))) > 0
+		}
+		return all.choose(keys, own)
+	}
+	a, found := choose(h.accounts())
+	if !found {
+		all, err := h.askAccounts(ask)
 		if err != nil {
 			return nil, err
-		}
-		proxy = append(proxy, "--namespace="+m.namespace, "--context="+cmp.Or(s.overrides.CurrentContext, raw.CurrentContext))
-		if files := s.rules.GetLoadingPrecedence(); len(files) == 1 {
-			file, _ := filepath.Abs(files[0]) // it was read
-			proxy = append(proxy, "--kubeconfig="+file)
+		} else if a, found = choose(all); !found && user == "" && len(keys) == 0 && len(all) == 1 {
+			a = all[0]
 		}
 	}
-	literal := strings.NewReplacer("%", "%%")
-	quoted := func(path string) string { return `"` + literal.Replace(filepath.ToSlash(path)) + `"` }
-	lines := append([]string{}, o.options...)
-	lines = append(lines, "ProxyCommand "+literal.Replace(shellLine(proxy)), "HostKeyAlias "+hosts.alias,
-		"UserKnownHostsFile "+quoted(hosts.file), "StrictHostKeyChecking yes", "UpdateHostKeys no")
-	if user != "" {
-		lines = append(lines, "User "+user)
+	if user = cmp.Or(user, a.Name); user != "" {
+		lines = append(lines, "User "+configWord(user))
+	} else {
+		h.show.note("No account with the VM's ssh key or yours was found. To choose one, use USER@NAME.")
 	}
-	for _, identity := range o.identities {
-		file, _ := filepath.Abs(identity) // ssh reports a missing file
-		lines = append(lines, "IdentityFile "+quoted(file))
+	if len(files) == 0 {
+		for _, id := range own.opening(a) {
+			file, err := h.fileOf(id)
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, file)
+		}
+	}
+	for _, file := range slices.Compact(files) {
+		lines = append(lines, "IdentityFile "+configPath(file))
+	}
+	if len(files) > 0 { // sshd ends a connection after six wrong keys, and ssh would begin with all those of the agent
+		lines = append(lines, "IdentitiesOnly yes", "PubkeyAuthentication yes",
+			"PreferredAuthentications publickey,keyboard-interactive,password")
 	}
 	return lines, nil
-}
-
-// knownHosts is the file with the host keys of one VM. Its first line has the owner of the root disk and the user. So a
-// new VM of the same name starts anew, whereas another key of the same VM is refused.
-type knownHosts struct {
-	file, alias string
-	disk        types.UID
-	show        *display
-}
-
-func (s *session) hostsOf(m *machine) knownHosts {
-	h := knownHosts{alias: m.name + "." + m.namespace + ".vm", show: s.show}
-	if m.root() != nil {
-		h.disk = m.root().UID
-	} else if m.pod != nil {
-		h.disk = m.pod.UID
-	}
-	cluster := fmt.Sprintf("%.6x", sha256.Sum256([]byte(s.config.Host)))
-	h.file = filepath.Join(clientcmd.RecommendedConfigDir, "nomad-kubelet", "known_hosts", cluster, h.alias)
-	return h
-}
-
-// user also reports whether the file is about this VM.
-func (h knownHosts) user() (user string, ok bool) {
-	data, _ := os.ReadFile(h.file) // it is missing at first
-	first, _, _ := strings.Cut(string(data), "\n")
-	return strings.CutPrefix(first, "# "+string(h.disk)+" ")
-}
-
-func (h knownHosts) learn(g guest, k knock) error {
-	if err := g.verify(k); err != nil {
-		return err
-	}
-	if len(g.hostKeys) == 0 {
-		h.show.note("The guest does not tell its host key through exec. From now on, %s counts as that of %s.",
-			ssh.FingerprintSHA256(k.hostKey), h.alias)
-		g.hostKeys = append(g.hostKeys, k.hostKey)
-	}
-	text := fmt.Sprintf("# %s %s\n", h.disk, g.user)
-	for _, key := range g.hostKeys {
-		text += h.alias + " " + string(ssh.MarshalAuthorizedKey(key))
-	}
-	if err := os.MkdirAll(filepath.Dir(h.file), 0o700); err != nil {
-		return err
-	}
-	return atomicwriter.WriteFile(h.file, []byte(text), 0o600)
 }

@@ -4,29 +4,41 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/textfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/cloudinit"
 )
 
+// readUserData must follow [publicKeys].
 func (c *create) readUserData(stdin io.Reader) (err error) {
 	switch c.userDataFile {
 	case "":
 		return nil
 	case "-":
-		c.userData, err = io.ReadAll(io.LimitReader(stdin, corev1.MaxSecretSize+1))
+		c.userData, err = textfile.ReadFrom(stdin, corev1.MaxSecretSize)
 	default:
-		c.userData, err = os.ReadFile(c.userDataFile)
+		c.userData, err = textfile.Read(c.userDataFile)
 	}
-	if err == nil && len(c.userData) > corev1.MaxSecretSize {
+	if errors.Is(err, textfile.ErrTooLarge) || len(c.userData) > corev1.MaxSecretSize {
 		err = errors.New("it is larger than a Secret can be: shorten it to 1 MiB, or compress it with gzip")
 	} else if err == nil {
-		err = cloudinit.Validate(userDataVolume, c.userData)
+		err = c.checkUserData()
 	}
 	if err != nil {
 		return fmt.Errorf("--user-data: %w", err)
 	}
 	return nil
+}
+
+func (c *create) checkUserData() error {
+	text, err := cloudinit.ParseUserData(c.userData)
+	if err == nil && text.OpensRoot() &&
+		slices.ContainsFunc(keysIn(c.keys), func(k authorizedKey) bool { return len(k.options) > 0 }) {
+		return errors.New("with disable_root: false, cloud-init gives root the keys of --ssh-key without their options: " +
+			"remove that setting, or list the keys with options under users")
+	}
+	return err
 }

@@ -18,7 +18,7 @@ import (
 // (cloudinit/handlers/__init__.py, INCLUSION_TYPES_MAP).
 var userDataPrefixes = []string{
 	"#!", "#include", "#include-once", "#cloud-config-archive", "#cloud-config-jsonp", "#cloud-boothook", "#part-handler",
-	"## template: jinja", "content-type:",
+	templateHeader, "content-type:",
 }
 
 // maxCloudInit is the size of the largest YAML file for cloud-init. A Secret holds half of it.
@@ -37,11 +37,19 @@ var misspeltConfig = regexp.MustCompile(`^\W*cloud\W?config$`)
 func userDataHeader(data []byte) (line string, other bool) {
 	first, _, _ := bytes.Cut(bytes.TrimSpace(data), []byte("\n"))
 	line = strings.ToLower(strings.TrimSpace(string(first)))
-	// The headers of a MIME message have no order (cloudinit/user_data.py, convert_string).
-	mime := line != Header && bytes.Contains(bytes.ToLower(data[:min(len(data), 4096)]), []byte("mime-version:"))
-	return line, mime || bytes.HasPrefix(data, []byte(gzipMagic)) ||
-		slices.ContainsFunc(userDataPrefixes, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
+	return line, line != Header && isMIME(data) || bytes.HasPrefix(data, []byte(gzipMagic)) || hasOtherFormat(line)
 }
+
+// isMIME looks beyond the first line, because headers have no order (cloudinit/user_data.py, convert_string).
+func isMIME(data []byte) bool {
+	return bytes.Contains(bytes.ToLower(data[:min(len(data), 4096)]), []byte("mime-version:"))
+}
+
+func hasOtherFormat(line string) bool {
+	return slices.ContainsFunc(userDataPrefixes, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
+}
+
+func hasFormat(line string) bool { return strings.HasPrefix(line, Header) || hasOtherFormat(line) }
 
 // Validate checks the format of a cloud-init file. cloud-init would ignore an invalid file, and the guest
 // would boot without its user or network. User-data in any other format may be for another system, such as Ignition.
