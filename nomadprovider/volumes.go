@@ -17,6 +17,7 @@ func (p *Provider) startVolumeOps(
 	ctx context.Context, nodes []*virtualNode, shared *caches.Caches, o volumeops.Options,
 ) *volumeops.Service {
 	o.Cluster, o.Volumes = p.Cluster, shared.Core().V1().PersistentVolumes().Informer()
+	claims := shared.Core().V1().PersistentVolumeClaims().Informer()
 	shared.Start(ctx.Done())
 	o.OtherJobs = func(ctx context.Context) ([]volumeapi.Job, error) {
 		return otherclusters.Jobs(ctx, p.Nomad, p.Config.VirtualNodes, p.Cluster)
@@ -28,6 +29,7 @@ func (p *Provider) startVolumeOps(
 		}
 	}
 	service := volumeops.Start(ctx, o)
+	volumeops.ServeVMOrders(service, claims)
 	go p.door.Run(ctx, volumeaccess.Options{
 		Kube: p.Kube, Site: o.Site, Log: o.Log,
 		Serve: func(conn net.Conn, user volumeaccess.User) { service.Serve(conn, user) },

@@ -104,15 +104,15 @@ spec:
         object.metadata.?labels == oldObject.metadata.?labels &&
         object.metadata.?finalizers == oldObject.metadata.?finalizers &&
         object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences
-    # For an import, nomad-kubelet selects a virtual node for a new claim, as the scheduler would.
+    # For an import or a snapshot, nomad-kubelet selects a virtual node for a new claim, as the scheduler would.
     - name: selectsNode
       expression: >-
         !has(oldObject.spec.volumeName) && object.status == oldObject.status &&
         variables.old.all(k, k in variables.now && variables.now[k] == variables.old[k]) &&
-        variables.now.all(k, k in variables.old ||
+        variables.now.all(k, k in variables.old || k == "nomad-kubelet.io/snapshot-taken" ||
         k == "volume.kubernetes.io/selected-node" && variables.now[k] in ["nomad"])
     # A claim that has taken an existing volume does not show its driver, and a policy cannot read the volume. So
-    # nomad-kubelet may make these changes to each such claim: answer a request to grow, and note a move or a restore.
+    # nomad-kubelet may make these changes to each such claim: answer a request to grow, and note a move or a source.
     - name: tookVolume
       expression: >-
         has(oldObject.spec.volumeName) && (oldObject.spec.volumeName != "pvc-" + oldObject.metadata.uid ||
@@ -125,15 +125,21 @@ spec:
     - name: notesMove
       expression: >-
         object.status == oldObject.status && [variables.old, variables.now].all(annotations, annotations.all(k,
-        k in ["nomad-kubelet.io/copied", "nomad-kubelet.io/restore-status"] ||
-        k == "nomad-kubelet.io/restore" && !(k in variables.now) || variables.old[?k] == variables.now[?k]))
+        k in ["nomad-kubelet.io/copied", "nomad-kubelet.io/source-uid"] || variables.old[?k] == variables.now[?k]))
+    # The root claim of a VM can be of any driver. nomad-kubelet answers the order that a user has put there.
+    - name: answersOrder
+      expression: >-
+        "nomad-kubelet.io/vm-order" in variables.old && object.status == oldObject.status &&
+        [variables.old, variables.now].all(annotations, annotations.all(k,
+        k in ["nomad-kubelet.io/vm-order", "nomad-kubelet.io/vm-stopped"] || variables.old[?k] == variables.now[?k]))
   validations:
     - message: nomad-kubelet may change only the metadata and the status of the claims of its volumes
       expression: >-
         object.spec == oldObject.spec &&
         (variables.old[?"volume.kubernetes.io/storage-provisioner"].orValue("") == "host-volume.nomad-kubelet.io" ||
         variables.keepsMetadata &&
-        (variables.selectsNode || variables.tookVolume && (variables.grows || variables.notesMove)))
+        (variables.selectsNode || variables.answersOrder ||
+        variables.tookVolume && (variables.grows || variables.notesMove)))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

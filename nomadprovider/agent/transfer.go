@@ -18,7 +18,9 @@ func (a *Agent) newTransfers() *transfer.Server {
 		}
 		return on[0], nil
 	}
-	return &transfer.Server{Store: a.store(), Locks: claimlock.System, Disk: disk, VM: a.vmOn, Log: a.Log}
+	return &transfer.Server{
+		Store: a.store(), Locks: claimlock.System, Disk: disk, VM: a.vmOn, Try: vmTrials{a}.try, Log: a.Log,
+	}
 }
 
 // vmOn returns the running VM that writes to the directory of a volume, or nil.

@@ -239,7 +239,7 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 	vmCtx, stop := context.WithCancel(a.vms.ctx)
 	context.AfterFunc(vmCtx, record.LAN.Close)
 	m := &podVM{VM: v, name: name, dir: dir, stop: stop, log: config.Log}
-	m.uploads.conns = make(chan net.Conn)
+	m.uploads.conns, m.uploads.orders = make(chan net.Conn), make(chan uploadOrder)
 	m.ports = m.portsFor(config)
 	if err := m.lockImages(); err != nil {
 		stop()

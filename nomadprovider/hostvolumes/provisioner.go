@@ -112,7 +112,6 @@ func Run(ctx context.Context, o Options) {
 	claimTurns, volumeTurns, results := newTurns(claims), newTurns(volumes), &outcomes{}
 	o.again = func(claim *corev1.PersistentVolumeClaim) { claimTurns.queue.Add(jobOf(claim)) }
 	o.cancelDeletedClones(claims)
-	volumeops.ServeSnapshots(o.Copies, claims)
 	c := provisionlib.NewController(ctx, o.Kube, o.Site.Provisioner(), &provisioner{o},
 		controller.ClaimsInformer(claimTurns), controller.VolumesInformer(volumeTurns), controller.RateLimiter(results),
 		controller.LeaderElection(false), controller.CreateProvisionedPVLimiter(limiter),

@@ -96,6 +96,8 @@ type container struct {
 	byNomad, awaitsRestart bool
 	// deadlineChanged is closed and replaced when the deadline is set or becomes earlier.
 	deadlineChanged chan struct{}
+	// pause is the latest one, or nil.
+	pause *pause
 }
 
 // checkpoint has the hook and probe results of a running container. It is saved to a file, so that the results survive

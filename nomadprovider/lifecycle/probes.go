@@ -39,7 +39,7 @@ func (c *container) runProbes(resumed bool) {
 func (c *container) runProbe(ctx context.Context, kind agentapi.ProbeKind, p *corev1.Probe, known *bool) {
 	if p != nil {
 		probe := probes.Probe{Probe: *p, Container: c.Name, Kind: kind, StartedAt: c.started, Known: known}
-		probes.Run(ctx, c.attempt, probe, c.reported)
+		probes.Run(ctx, c.attemptOutsidePause, probe, c.reported)
 	}
 }
 

@@ -96,7 +96,7 @@ func (c *container) terminate() {
 		c.Log.Warn("recording the stop of a container failed", "container", c.name, "error", err)
 	}
 	c.mu.Lock()
-	hookDue := c.PreStop != nil && !c.checkpoint.PreStop
+	hookDue := c.PreStop != nil && !c.checkpoint.PreStop && (c.pause == nil || !c.pause.hooked)
 	c.mu.Unlock()
 	if hookDue {
 		ctx, cancel := context.WithCancel(c.ctx)

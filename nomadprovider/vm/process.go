@@ -89,6 +89,8 @@ func (v *VM) runGuest(p *process) error {
 		case err != nil:
 		case phase == machine.Waiting:
 			err = v.startGuest(p, m.Root)
+		case suspends(m) && v.Trials.takeOver(p, m):
+			phase = machine.Running
 		case phase.Alive(): // an earlier agent may have ended right after the resume, or before a save
 			err = p.Limits.Enter(p.Process, phase)
 			p.memory.Forget()

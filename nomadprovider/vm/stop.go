@@ -14,7 +14,10 @@ import (
 // the power button.
 func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 	m, err := v.machine()
-	if err != nil || !podEnds || !suspendsAtEnd(v.files(), m) {
+	saves := err == nil && podEnds && suspendsAtEnd(v.files(), m)
+	if v.Trials.end(ctx, podEnds, saves) {
+		return err
+	} else if !saves {
 		return errors.Join(err, v.shutDown(ctx))
 	}
 	p := v.process.Load()
@@ -36,9 +39,7 @@ func (v *VM) Stop(ctx context.Context, podEnds bool) error {
 // beginSuspend saves the memory and ends qemu, unless that has begun. If the save fails, wait shuts the guest down.
 func (v *VM) beginSuspend(p *process, root *vmspec.Root) (wait func() error) {
 	result := p.Begin(p.Context(), machine.Suspend, func(ctx context.Context) error {
-		if err := p.disks.DropCopies(ctx); err != nil && ctx.Err() == nil { // they would delay the save
-			v.log.Warn("ending copies of VM before its save failed", "error", err)
-		}
+		p.dropCopies(ctx)
 		return p.memory.Suspend(root)
 	})
 	return func() error {
@@ -50,6 +51,13 @@ func (v *VM) beginSuspend(p *process, root *vmspec.Root) (wait func() error) {
 		default:
 			return err
 		}
+	}
+}
+
+// dropCopies ends the copies of an earlier agent, which would delay a save.
+func (p *process) dropCopies(ctx context.Context) {
+	if err := p.disks.DropCopies(ctx); err != nil && ctx.Err() == nil {
+		p.Log.Warn("ending copies of VM before its save failed", "error", err)
 	}
 }
 

@@ -28,6 +28,7 @@ import (
 // VM is the virtual machine of a pod. It has the same lifetime as the pod's allocation.
 type VM struct {
 	Console Console
+	Trials  Trials
 
 	// consoleMu guards console, and endedAt: the end of the last boot, until its log is complete.
 	consoleMu sync.Mutex
@@ -72,7 +73,7 @@ func New(dir, memory string, record Record, beginLog func() (string, error), log
 }
 
 func newVM(dir, memory string, record Record, log hclog.Logger) *VM {
-	return &VM{
+	v := &VM{
 		Console: Console{Socket: filepath.Join(dir, vmspec.Console)},
 		console: consoleLog{
 			// Nomad writes the task's standard output here (client/taskrunner/logmon_hook.go, client/logmon/logmon.go).
@@ -85,6 +86,8 @@ func newVM(dir, memory string, record Record, log hclog.Logger) *VM {
 		limits: machine.Limits{Dir: diskfile.Dir(dir), Cgroup: record.Cgroup, Log: log},
 		tpm:    tpm{diskfile.Dir(dir), record.Event, log},
 	}
+	v.Trials.vm = v
+	return v
 }
 
 func (v *VM) files() diskfile.Dir { return diskfile.Dir(v.dir) }
@@ -147,7 +150,10 @@ func (v *VM) Kill(ctx context.Context) error {
 	if p := v.process.Load(); p != nil && p.Suspending() {
 		return p.memory.Abort()
 	}
-	v.command.kill.Store(v.socketID())
+	if id := v.socketID(); v.command.kill.Swap(id) != id && v.runs() {
+		v.events.Warn(reasonKilled, "The guest has not shut down within the grace period, and is killed. "+
+			"Its disks are as after a power cut")
+	}
 	asking, cancel := context.WithTimeout(ctx, monitorPatience)
 	defer cancel()
 	err := Kill(asking, v.path(vmspec.Monitor))

@@ -181,7 +181,8 @@ func (u vmUser) testKills(t *testing.T, m *devcluster.Machine) {
 		time.Sleep([]time.Duration{0, 250, 900, 0, 0}[i] * time.Millisecond)
 		kill()
 		_, _ = restore.Process.Signal(syscall.SIGTERM), restore.Wait() // it may have ended
-		status := u.expect(t, `kubectl -n vms get pvc root-db-0 -o jsonpath='{..nomad-kubelet\.io/restore-status}' | grep -vx running`, ".")
+		status := u.expect(t, `kubectl -n vms get pvc root-db-0 -o jsonpath='{..nomad-kubelet\.io/vm-order}' |
+			grep -oE '"state":"(done|failed)"' | cut -d '"' -f 4`, ".")
 		u.expect(t, "nomad-kubelet volume list -n vms root-db-0 -o json", "usedBytes")
 		u.shOn(t, m, "timeout 60 sh -c 'while ls -d "+volumesOf(m)+"/.staging-*; do sleep 0.1; done 2>/dev/null'")
 		left := u.shOn(t, m, "find "+root+" "+data+" -name old | wc -l")

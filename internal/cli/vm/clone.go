@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 	appsv1 "k8s.io/api/apps/v1"
@@ -15,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
 )
 
@@ -26,7 +26,7 @@ func cloneCommand(f *flags) *cobra.Command {
 The new VM has its own MAC, UUID, instance ID and address, and can be on any
 client. It lacks the labels of the original, so no Service selects it.`,
 	}, func(ctx context.Context, s *session, args []string) error {
-		m, all, err := s.find(ctx, args[0])
+		m, all, err := s.findIdle(ctx, args[0], vmorder.Snapshot)
 		if err != nil {
 			return err
 		} else if err := errors.Join(checkName("VM", args[1]), m.checkCopyable()); err != nil {
@@ -104,7 +104,7 @@ func (s *session) runClone(
 		m, err = s.createSet(ctx, set, secret)
 	}
 	if err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		ctx, cancel := cleanUpContext(ctx)
 		defer cancel()
 		return errors.Join(err, s.deleteClaims(ctx, made))
 	}

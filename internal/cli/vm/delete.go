@@ -11,6 +11,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
 )
 
 func deleteCommand(f *flags) *cobra.Command {
@@ -18,14 +21,16 @@ func deleteCommand(f *flags) *cobra.Command {
 	cmd := f.waiting(&cobra.Command{
 		Use: "delete NAME", Short: "Delete a VM with its disks and snapshots", Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, s *session, args []string) error {
-		m, all, err := s.find(ctx, args[0])
+		m, all, err := s.findIdle(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		d := deletion{power: power{s, m}}
+		d := deletion{power: power{session: s, vm: m}}
 		if err := d.plan(all); err != nil {
 			return err
 		} else if err := s.confirm(yes, d.String()); err != nil {
+			return err
+		} else if err := d.checkUnchanged(ctx); err != nil {
 			return err
 		} else if err := d.run(ctx); err != nil {
 			return err
@@ -64,6 +69,50 @@ func (d *deletion) plan(all inventory) error {
 			d.kept = append(d.kept, disk.claimName)
 		}
 	}
+	return d.checkNoClone(all, d.erased)
+}
+
+// checkNoClone returns an error if a claim has yet to get its data from one of the sources.
+func (s *session) checkNoClone(all inventory, sources []*corev1.PersistentVolumeClaim) error {
+	for i := range all.claims {
+		claim := &all.claims[i]
+		if _, isSnapshot := vmsnapshot.Of(claim); isSnapshot || claim.Spec.VolumeName != "" || claim.DeletionTimestamp != nil ||
+			slices.Contains(sources, claim) {
+			continue
+		}
+		for _, source := range sources {
+			if !vmsnapshot.Copies(claim, source) || source.DeletionTimestamp != nil {
+				continue
+			} else if m, err := s.pick(all, claim.Labels[labelVM]); err == nil {
+				return fmt.Errorf("VM %s is a clone that has not got its copy of claim %s yet: first run %s, or %s",
+					m.name, source.Name, s.hint("start", m.name), s.hint("delete", m.name))
+			}
+			return fmt.Errorf("claim %s is a clone that has not got its copy of claim %s yet: use it in a pod, or run "+
+				"kubectl delete pvc -n %s %[1]s", claim.Name, source.Name, claim.Namespace)
+		}
+	}
+	return nil
+}
+
+// checkUnchanged returns an error unless the answer to the question still holds.
+func (d *deletion) checkUnchanged(ctx context.Context) error {
+	m, all, err := d.findAgain(ctx, d.vm)
+	if err != nil {
+		return err
+	}
+	now := deletion{power: power{session: d.session, vm: m}}
+	isNew := func(claim *corev1.PersistentVolumeClaim) bool {
+		return claim.Spec.VolumeName != "" &&
+			!slices.ContainsFunc(d.erased, func(named *corev1.PersistentVolumeClaim) bool { return named.UID == claim.UID })
+	}
+	if err := now.plan(all); err != nil {
+		return err
+	} else if o := vmorder.Of(m.root()); o.Open() {
+		return busyError(m.name, o)
+	} else if slices.ContainsFunc(now.erased, isNew) {
+		return fmt.Errorf("VM %s has got another snapshot or disk meanwhile: run the command again", m.name)
+	}
+	*d = now
 	return nil
 }
 
@@ -97,7 +146,10 @@ func claimList(claims []*corev1.PersistentVolumeClaim) string {
 
 // run deletes the StatefulSet last, so that the same command completes an interrupted one.
 func (d deletion) run(ctx context.Context) error {
-	m := d.vm
+	m, e := d.vm, d.beginEnd(ctx, d.vm)
+	if d.force = len(d.kept) == 0; d.force && e != nil { // nothing is left to shut down for
+		e.ran, e.objects = false, nil
+	}
 	if err := d.askEnd(ctx, false); err != nil {
 		return err
 	} else if err := d.deleteClaims(ctx, d.erased); err != nil {
@@ -110,21 +162,8 @@ func (d deletion) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if m.pod != nil {
-		var grace *int64
-		if len(d.kept) == 0 { // nothing is left to shut down for
-			grace = new(int64(1))
-		}
-		if err := d.deletePod(ctx, grace); err != nil {
-			return err
-		}
-	}
 	_ = os.Remove(d.hostsOf(m).file) // it may be missing
-	w := d.waitFor("the end of VM " + m.name)
-	if err := w.until(ctx, func() (bool, error) {
-		pod, err := d.currentPod(ctx, m)
-		return pod == nil, err
-	}); err != nil {
+	if err := d.finish(ctx, e); err != nil {
 		return err
 	}
 	return d.awaitGone(ctx, d.erased)
@@ -158,7 +197,8 @@ func (s *session) ownSecret(ctx context.Context, m *machine) (*corev1.Secret, er
 
 func (s *session) deleteClaims(ctx context.Context, claims []*corev1.PersistentVolumeClaim) error {
 	for _, claim := range claims {
-		if err := unlessGone(s.kube.CoreV1().PersistentVolumeClaims(s.namespace).Delete(ctx, claim.Name, only(claim))); err != nil {
+		err := s.kube.CoreV1().PersistentVolumeClaims(s.namespace).Delete(ctx, claim.Name, only(claim))
+		if unlessGone(err) != nil && !apierrors.IsConflict(err) { // a conflict means that another claim has the name
 			return err
 		}
 	}

@@ -30,7 +30,7 @@ func TestDeleteKeepsSnapshotsOfAnotherVM(t *testing.T) {
 			}
 			s := fakeSession(set, root, snapshot, rescue)
 			m, all := mustFind(t, s, rescue.Name)
-			d := deletion{power: power{s, m}}
+			d := deletion{power: power{session: s, vm: m}}
 			if err := d.plan(all); err != nil {
 				t.Fatal(err)
 			} else if len(d.erased) > 0 {

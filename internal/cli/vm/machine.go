@@ -3,7 +3,6 @@ package vm
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -13,17 +12,17 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 const (
-	// labelVM has the name of a VM, on the objects that this command has made for it.
-	labelVM = translate.Domain + "/vm"
-	// annotationStopped is on the root claim, and has a [stopped].
-	annotationStopped = translate.Domain + "/vm-stopped"
+	labelVM = vmsnapshot.VMLabel
 	// annotationMoved changes with each move of a claim.
 	annotationMoved = translate.Domain + "/copied"
 
@@ -175,24 +174,56 @@ func (all inventory) addDisks(m *machine) {
 	}
 }
 
-// find returns a VM by its name, or by that of its pod.
+// find returns the VM with a name.
 func (s *session) find(ctx context.Context, name string) (*machine, inventory, error) {
 	all, err := s.inventory(ctx, s.namespace)
 	if err != nil {
 		return nil, all, err
 	}
+	m, err := s.pick(all, name)
+	return m, all, err
+}
+
+// pick takes no other name for a VM, such as that of its pod. That can be the name of another VM, also of a deleted one.
+func (s *session) pick(all inventory, name string) (*machine, error) {
 	machines := all.machines()
-	for _, matches := range []func(*machine) bool{
-		func(m *machine) bool { return m.name == name }, func(m *machine) bool { return m.podName == name },
-	} {
-		if i := slices.IndexFunc(machines, matches); i >= 0 {
-			return machines[i], all, nil
+	found := slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return m.name != name || m.isRemnant() })
+	if len(found) == 1 {
+		return found[0], nil
+	} else if len(found) > 1 {
+		return nil, fmt.Errorf("the VMs with the pods %s and %s both have the name %s: rename or delete one with kubectl",
+			found[0].podName, found[1].podName, name)
+	}
+	for _, m := range machines {
+		if m.set != nil && m.set.Name == name {
+			return nil, fmt.Errorf("StatefulSet %s has several VMs: name one, such as %s", name, m.name)
+		} else if m.set != nil && m.podName == name {
+			return nil, fmt.Errorf("namespace %s has no VM %q. VM %s has a pod of that name", s.namespace, name, m.name)
 		}
 	}
-	if i := slices.IndexFunc(machines, func(m *machine) bool { return m.set != nil && m.set.Name == name }); i >= 0 {
-		return nil, all, fmt.Errorf("StatefulSet %s has several VMs: name one, such as %s", name, machines[i].name)
+	return nil, fmt.Errorf("namespace %s has no VM %q: see %s", s.namespace, name, s.hint("list"))
+}
+
+// isRemnant reports whether this is the pod of a StatefulSet that no longer has it.
+func (m *machine) isRemnant() bool {
+	return m.set == nil && ptr.Deref(metav1.GetControllerOf(m.pod), metav1.OwnerReference{}).Kind == "StatefulSet" &&
+		m.pod.DeletionTimestamp != nil
+}
+
+func (m *machine) uid() types.UID {
+	if m.set != nil {
+		return m.set.UID
 	}
-	return nil, all, fmt.Errorf("namespace %s has no VM %q: see %s", s.namespace, name, s.hint("list"))
+	return m.pod.UID
+}
+
+// findAgain returns the same VM as it is now.
+func (s *session) findAgain(ctx context.Context, old *machine) (*machine, inventory, error) {
+	m, all, err := s.find(ctx, old.name)
+	if err == nil && (m.uid() != old.uid() || old.root() != nil && m.root() != nil && m.root().UID != old.root().UID) {
+		return nil, all, fmt.Errorf("VM %s was deleted meanwhile, and another one has its name", old.name)
+	}
+	return m, all, err
 }
 
 // checkLasting returns an error unless the VM has a StatefulSet of its own.
@@ -204,15 +235,6 @@ func (m *machine) checkLasting() error {
 			m.set.Name)
 	}
 	return nil
-}
-
-// findLasting is [session.find] for a verb that changes the StatefulSet.
-func (s *session) findLasting(ctx context.Context, name string) (*machine, inventory, error) {
-	m, all, err := s.find(ctx, name)
-	if err == nil {
-		err = m.checkLasting()
-	}
-	return m, all, err
 }
 
 // findRunning is [session.find] for a verb that needs the guest.
@@ -229,21 +251,10 @@ func (s *session) findRunning(ctx context.Context, name string) (*machine, error
 	return m, nil
 }
 
-// stopped is what the command remembers of a VM without a pod. A user can read neither volumes nor clients.
-type stopped struct {
-	// Generation is that of the StatefulSet. With another one, the VM may have run since, and only the rest still holds.
-	Generation int64  `json:"generation"`
-	Suspended  bool   `json:"suspended,omitempty"`
-	Address    string `json:"address,omitempty"`
-	LANAddress string `json:"lanAddress,omitempty"`
-	// Client holds while the claim's [annotationMoved] is Moved.
-	Client string `json:"client,omitempty"`
-	Moved  string `json:"moved,omitempty"`
-}
-
-func stoppedIn(claim *corev1.PersistentVolumeClaim) (note stopped) {
-	if claim != nil && json.Unmarshal([]byte(claim.Annotations[annotationStopped]), &note) == nil &&
-		note.Moved != claim.Annotations[annotationMoved] {
+// stoppedIn leaves out a client from which the claim has moved.
+func stoppedIn(claim *corev1.PersistentVolumeClaim) vmorder.Stopped {
+	note := vmorder.StoppedIn(claim)
+	if claim != nil && note.Moved != claim.Annotations[annotationMoved] {
 		note.Client = ""
 	}
 	return note

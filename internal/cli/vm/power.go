@@ -3,18 +3,16 @@ package vm
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/printable"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -22,25 +20,34 @@ func powerCommands(f *flags) (all []*cobra.Command) {
 	for _, v := range []struct {
 		name, short string
 		run         func(power, context.Context) error
+		ends        bool
+		beside      vmorder.Kind
 	}{
-		{"start", "Start or resume a VM, and wait until it is ready", power.start},
-		{"stop", "Shut a VM down", power.stop},
-		{"suspend", "Save the memory of a VM, and stop it", power.suspend},
-		{"restart", "Shut a VM down, and start it again", power.restart},
+		{name: "start", short: "Start or resume a VM, and wait until it is ready", run: power.start, beside: vmorder.Upload},
+		{name: "stop", short: "Shut a VM down", run: power.stop, ends: true},
+		{name: "restart", short: "Shut a VM down, and start it again", run: power.restart, ends: true},
 	} {
-		all = append(all, f.waiting(&cobra.Command{Use: v.name + " NAME", Short: v.short, Args: cobra.ExactArgs(1)},
+		var force bool
+		cmd := f.waiting(&cobra.Command{Use: v.name + " NAME", Short: v.short, Args: cobra.ExactArgs(1)},
 			func(ctx context.Context, s *session, args []string) error {
-				m, _, err := s.find(ctx, args[0])
+				m, _, err := s.findIdle(ctx, args[0], v.beside)
 				if err == nil {
-					err = v.run(power{s, m}, ctx)
+					err = v.run(power{s, m, force}, ctx)
 				}
 				if err == nil {
 					s.report(m)
 				}
 				return err
-			}))
+			})
+		if all = append(all, cmd); v.ends {
+			bindForce(cmd, &force)
+		}
 	}
-	return all
+	return append(all, suspendCommand(f))
+}
+
+func bindForce(cmd *cobra.Command, force *bool) {
+	cmd.Flags().BoolVar(force, "force", false, "cut the power of a guest that has not shut down after two seconds")
 }
 
 func (s *session) report(m *machine) {
@@ -51,102 +58,119 @@ func (s *session) report(m *machine) {
 type power struct {
 	*session
 	vm *machine
+	// force cuts the grace period short.
+	force bool
 }
 
 func (p power) start(ctx context.Context) error {
 	st := p.beginStart(ctx, p.vm, nil)
 	if !p.vm.on() {
-		if err := p.withdrawRestore(ctx); err != nil {
-			return err
-		}
 		if p.vm.pod != nil { // it is about to be deleted
 			st.old = p.vm.pod.UID
 			if err := p.deletePod(ctx, nil); err != nil {
 				return err
 			}
 		}
-		if err := p.scale(ctx, 1); err != nil {
+		if err := p.patchSet(ctx, edit{"add", "/spec/replicas", 1}); err != nil {
 			return err
 		}
 	}
 	return st.untilReady(ctx)
 }
 
-// withdrawRestore removes the order of a command that was killed, unless the leader has taken it.
-func (p power) withdrawRestore(ctx context.Context) error {
-	if root := p.vm.root(); root != nil && root.Annotations[vmsnapshot.Restore] != "" {
-		return p.annotateClaim(ctx, root, map[string]*string{vmsnapshot.Restore: nil})
-	}
-	return nil
-}
-
 func (p power) stop(ctx context.Context) error {
-	if p.vm.suspended() {
-		return fmt.Errorf("VM %s is suspended: to shut its guest down, first run %s", p.vm.name, p.hint("start", p.vm.name))
-	}
-	return p.end(ctx, false)
-}
-
-func (p power) suspend(ctx context.Context) error {
-	switch m := p.vm; {
-	case m.suspended():
-		return nil
-	case m.pod == nil || m.pod.Status.Phase != corev1.PodRunning || m.pod.DeletionTimestamp != nil:
-		return fmt.Errorf("VM %s does not run (%s), so it has no memory to save", m.name, m.state())
-	case m.set == nil:
-		return m.checkLasting()
-	case !canSuspend(m.pod.Annotations) || !canSuspend(m.template.Annotations):
-		return fmt.Errorf("VM %s has no place for its memory: give its template the annotation %s: %s, which restarts it",
-			m.name, translate.AnnotationVMOnStop, onRequest)
-	}
-	return p.end(ctx, true)
-}
-
-func canSuspend(annotations map[string]string) bool {
-	return annotations[translate.AnnotationVMOnStop] == suspend || annotations[translate.AnnotationVMOnStop] == onRequest
-}
-
-// end returns when the VM has no pod.
-func (p power) end(ctx context.Context, saving bool) error {
 	m := p.vm
-	if err := m.checkLasting(); err != nil || m.pod == nil && !m.on() {
+	if m.suspended() {
+		return fmt.Errorf("VM %s is suspended: to shut its guest down, first run %s", m.name, p.hint("start", m.name))
+	} else if err := m.checkLasting(); err != nil || m.pod == nil && !m.on() {
+		return err
+	} else if err := m.checkStoppable(); err != nil {
+		return err
+	} else if err := p.end(ctx); err != nil {
+		return err
+	}
+	return p.checkOff(ctx)
+}
+
+// checkStoppable returns an error unless the VM outlasts the end of its pod.
+func (m *machine) checkStoppable() error {
+	if err := m.checkLasting(); err != nil {
 		return err
 	} else if policy := m.set.Spec.PersistentVolumeClaimRetentionPolicy; policy != nil && policy.WhenScaled == "Delete" {
 		return fmt.Errorf("a stop would erase the disks of VM %s: set persistentVolumeClaimRetentionPolicy.whenScaled to Retain",
 			m.name)
 	}
-	w, last := p.waitFor("the end of VM "+m.name), describe(m)
-	if m.pod != nil {
-		w.follow(ctx, m.pod, false)
-		p.show.note(map[bool]string{true: "Saving the memory.", false: "Shutting the guest down."}[saving])
-	}
-	note := stopped{Suspended: saving, Address: last.Address, LANAddress: last.LANAddress, Client: last.Client}
-	if err := p.askEnd(ctx, saving); err != nil {
+	return nil
+}
+
+// end shuts the VM down, and returns when its pod is gone.
+func (p power) end(ctx context.Context) error {
+	e := p.beginEnd(ctx, p.vm)
+	if err := p.switchOff(ctx, false); err != nil {
 		return err
-	} else if err := p.scale(ctx, 0); err != nil {
+	}
+	return p.finish(ctx, e)
+}
+
+// finish deletes the pod of an ending, and reports the fate of its guest. e may be nil.
+func (p power) finish(ctx context.Context, e *ending) error {
+	if e == nil {
+		return nil
+	}
+	var grace *int64
+	if p.force {
+		grace = new(int64(1)) // with 0, the pod would be gone before its guest
+	} else if e.ran {
+		p.show.note("Shutting the guest down.")
+	}
+	if err := p.deletePod(ctx, grace); err != nil {
+		return err
+	} else if err := e.await(ctx); err != nil {
+		return err
+	} else if fate := e.fate(ctx); fate != "" {
+		printable.Fprintf(p.out, "%s\n", fate)
+	}
+	return nil
+}
+
+// switchOff takes the replica away. The note comes first, so that it holds also if the command is killed.
+func (p power) switchOff(ctx context.Context, saving bool) error {
+	m, last := p.vm, describe(p.vm)
+	note := vmorder.Stopped{
+		Generation: m.set.Generation, Suspended: saving, Address: last.Address, LANAddress: last.LANAddress, Client: last.Client,
+	}
+	if m.on() {
+		note.Generation++
+	}
+	edits := []edit{{"add", "/spec/replicas", 0}}
+	if saving { // any other change may have ended the pod
+		edits = append([]edit{{"test", "/metadata/generation", m.set.Generation}}, edits...)
+	}
+	if err := p.askEnd(ctx, saving); err != nil {
 		return err
 	} else if err := p.remember(ctx, note); err != nil {
 		return err
-	}
-	if err := w.until(ctx, func() (bool, error) {
-		pod, err := p.currentPod(ctx, m)
-		return pod == nil, err
-	}); err != nil {
+	} else if err := p.patchSet(ctx, edits...); err != nil || !saving {
 		return err
 	}
-	if m.pod = nil; !saving {
-		return nil
+	_ = p.deletePod(ctx, nil) // the StatefulSet does that, too, but may be slow
+	return nil
+}
+
+// reload reads the VM again.
+func (p power) reload(ctx context.Context) error {
+	m, _, err := p.findAgain(ctx, p.vm)
+	if err == nil {
+		*p.vm = *m
 	}
-	late, cancel := context.WithTimeout(ctx, 5*time.Second) // an event can arrive after the end of its pod
-	defer cancel()
-	_ = w.until(late, func() (bool, error) { return w.event("Suspended", "FailedSuspend") != nil, nil })
-	if w.event("Suspended") != nil {
-		return nil
-	} else if cause := w.event("FailedSuspend"); cause != nil {
-		note.Suspended = false
-		return errors.Join(fmt.Errorf("VM %s is stopped, but not suspended: %w", m.name, cause), p.remember(ctx, note))
+	return err
+}
+
+func (p power) checkOff(ctx context.Context) error {
+	if err := p.reload(ctx); err != nil || !p.vm.on() {
+		return err
 	}
-	return fmt.Errorf("VM %s has ended, but no event says that its memory is saved: it may boot at its next start", m.name)
+	return fmt.Errorf("VM %s has ended, but somebody has started it again", p.vm.name)
 }
 
 // askEnd tells the pod how to end.
@@ -158,8 +182,11 @@ func (p power) askEnd(ctx context.Context, saving bool) error {
 	if !saving && p.vm.template.Annotations[translate.AnnotationVMOnStop] == suspend {
 		value = shutDown // earlier agents know only this value
 	}
-	_, err := p.kube.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType,
+	now, err := p.kube.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType,
 		annotationPatch(pod, map[string]*string{translate.AnnotationVMOnStop: &value}), metav1.PatchOptions{})
+	if err == nil {
+		p.vm.pod = now
+	}
 	return unlessGone(err)
 }
 
@@ -180,35 +207,37 @@ func annotationPatch(object metav1.Object, annotations map[string]*string) []byt
 	return patch
 }
 
-func (s *session) annotateClaim(
-	ctx context.Context, claim *corev1.PersistentVolumeClaim, annotations map[string]*string,
-) error {
-	now, err := s.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).
-		Patch(ctx, claim.Name, types.MergePatchType, annotationPatch(claim, annotations), metav1.PatchOptions{})
-	if err == nil {
-		*claim = *now
-	}
-	return err
-}
-
-func (p power) remember(ctx context.Context, note stopped) error {
+func (p power) remember(ctx context.Context, note vmorder.Stopped) error {
 	root := p.vm.root()
 	if root == nil {
 		return nil
 	}
-	note.Generation, note.Moved = p.vm.set.Generation, root.Annotations[annotationMoved]
-	data, _ := json.Marshal(note) // the type always marshals
-	return p.annotateClaim(ctx, root, map[string]*string{annotationStopped: new(string(data))})
+	note.Moved = root.Annotations[annotationMoved]
+	now, err := p.kube.CoreV1().PersistentVolumeClaims(root.Namespace).Patch(ctx, root.Name, types.MergePatchType,
+		annotationPatch(root, map[string]*string{vmorder.StoppedAnnotation: new(note.String())}), metav1.PatchOptions{})
+	if err == nil {
+		*root = *now
+	}
+	return err
 }
 
-func (p power) scale(ctx context.Context, replicas int) error {
-	return p.patchSet(ctx, types.MergePatchType, fmt.Appendf(nil, `{"spec": {"replicas": %d}}`, replicas))
+// An edit is an operation of a JSON patch.
+type edit struct {
+	Op    string `json:"op"`
+	Path  string `json:"path"`
+	Value any    `json:"value"`
 }
 
-func (p power) patchSet(ctx context.Context, kind types.PatchType, patch []byte) error {
-	set, err := p.kube.AppsV1().StatefulSets(p.namespace).Patch(ctx, p.vm.set.Name, kind, patch, metav1.PatchOptions{})
+// patchSet fails for another StatefulSet of the same name.
+func (p power) patchSet(ctx context.Context, edits ...edit) error {
+	patch, _ := json.Marshal(append([]edit{{"test", "/metadata/uid", p.vm.set.UID}}, edits...)) // the values always marshal
+	sets := p.kube.AppsV1().StatefulSets(p.namespace)
+	set, err := sets.Patch(ctx, p.vm.set.Name, types.JSONPatchType, patch, metav1.PatchOptions{})
 	if err == nil {
 		p.vm.set, p.vm.template = set, set.Spec.Template
+	} else if now, _ := sets.Get(ctx, p.vm.set.Name, metav1.GetOptions{}); apierrors.IsInvalid(err) && now != nil &&
+		now.UID != "" && (now.UID != p.vm.set.UID || now.Generation != p.vm.set.Generation) {
+		return fmt.Errorf("somebody has changed VM %s meanwhile: look at it, and try again", p.vm.name)
 	}
 	return err
 }
@@ -228,16 +257,26 @@ func (p power) restart(ctx context.Context) error {
 	if m.set == nil {
 		return m.checkLasting()
 	} else if resumes := m.suspended(); !m.on() || m.pod == nil {
+		if m.pod != nil && p.force { // it is stopping
+			if err := p.finish(ctx, p.beginEnd(ctx, m)); err != nil {
+				return err
+			}
+		}
 		if err := p.start(ctx); err != nil || !resumes {
 			return err
 		}
 	}
-	st := p.beginStart(ctx, m, m.pod)
-	p.show.note("Shutting the guest down.")
+	st, e := p.beginStart(ctx, m, m.pod), p.beginEnd(ctx, m)
 	if err := p.askEnd(ctx, false); err != nil {
 		return err
-	} else if err := p.deletePod(ctx, nil); err != nil {
+	} else if err := p.finish(ctx, e); err != nil {
 		return err
 	}
+	return st.untilSuccessor(ctx)
+}
+
+// untilSuccessor is [start.untilReady] after an [ending], which has shown the events of the old pod.
+func (st *start) untilSuccessor(ctx context.Context) error {
+	st.newEvents(ctx, st.old)
 	return st.untilReady(ctx)
 }

@@ -2,7 +2,6 @@ package vm
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -43,9 +42,9 @@ Other CPUs or memory restart a running VM. Its disk grows while it runs, and
 cannot shrink.`,
 		Example: "  kubectl nomad vm resize web --cpus 4 --memory 8Gi --disk 50Gi",
 	}, func(ctx context.Context, s *session, args []string) error {
-		m, _, err := s.find(ctx, args[0])
+		m, _, err := s.findIdle(ctx, args[0])
 		if err == nil {
-			err = resize{power{s, m}, z}.run(ctx)
+			err = resize{power{session: s, vm: m}, z}.run(ctx)
 		}
 		if err == nil {
 			s.report(m)
@@ -94,7 +93,8 @@ func (r resize) run(ctx context.Context) error {
 func (r resize) grow(ctx context.Context, root *corev1.PersistentVolumeClaim) error {
 	claims, w := r.kube.CoreV1().PersistentVolumeClaims(r.namespace), r.waitFor("the larger disk")
 	w.follow(ctx, root, false)
-	patch := fmt.Appendf(nil, `{"spec": {"resources": {"requests": {"storage": %q}}}}`, r.disk.String())
+	patch := fmt.Appendf(nil, `{"metadata": {"uid": %q}, "spec": {"resources": {"requests": {"storage": %q}}}}`,
+		root.UID, r.disk.String())
 	if _, err := claims.Patch(ctx, root.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		return err
 	}
@@ -116,31 +116,28 @@ func (r resize) grow(ctx context.Context, root *corev1.PersistentVolumeClaim) er
 
 func (r resize) replace(ctx context.Context, c corev1.Container) error {
 	m, note := r.vm, stoppedIn(r.vm.root())
-	st := r.beginStart(ctx, m, m.pod)
+	st, e := r.beginStart(ctx, m, m.pod), r.beginEnd(ctx, m)
 	if err := r.askEnd(ctx, false); err != nil {
 		return err
 	}
-	resources, _ := json.Marshal(c.Resources) // the type always marshals
-	patch := fmt.Appendf(nil, `[{"op": "add", "path": "/spec/template/spec/containers/0/resources", "value": %s}]`, resources)
-	if err := r.patchSet(ctx, types.JSONPatchType, patch); err != nil {
+	if err := r.patchSet(ctx, edit{"add", "/spec/template/spec/containers/0/resources", c.Resources}); err != nil {
 		return err
 	} else if !m.on() {
-		note.Suspended = false
+		note.Generation, note.Suspended = m.set.Generation, false
 		return r.remember(ctx, note)
 	}
 	if m.pod != nil {
-		r.show.note("Shutting the guest down.")
 		// Not every StatefulSet replaces the pod by itself. But it must know the new template first.
 		if err := st.until(ctx, func() (bool, error) {
 			set, err := r.kube.AppsV1().StatefulSets(r.namespace).Get(ctx, m.set.Name, metav1.GetOptions{})
 			return err == nil && observed(set, m.set.Generation), err
 		}); err != nil {
 			return err
-		} else if err := r.deletePod(ctx, nil); err != nil {
+		} else if err := r.finish(ctx, e); err != nil {
 			return err
 		}
 	}
-	return st.untilReady(ctx)
+	return st.untilSuccessor(ctx)
 }
 
 func observed(set *appsv1.StatefulSet, generation int64) bool {

@@ -4,64 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	storage "k8s.io/component-helpers/storage/volume"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
 )
-
-// A snapshot is one of package vmsnapshot, with those of its claims that exist.
-type snapshot struct {
-	vmsnapshot.Snapshot
-	claims []*corev1.PersistentVolumeClaim
-}
-
-func (s snapshot) complete() bool {
-	return len(s.claims) == len(s.Sources) && !slices.ContainsFunc(s.claims, func(c *corev1.PersistentVolumeClaim) bool {
-		return c.Status.Phase != corev1.ClaimBound || c.DeletionTimestamp != nil
-	})
-}
-
-// suspended reports whether the snapshot has a memory.
-func (s snapshot) suspended() bool { return stoppedIn(s.claims[0]).Suspended }
-
-// snapshotsOf returns those that begin with the root disk of a VM, the oldest first.
-func (all inventory) snapshotsOf(m *machine) (list []snapshot) {
-	for i := range all.claims {
-		claim := &all.claims[i]
-		of, ok := vmsnapshot.Of(claim)
-		if !ok || claim.Namespace != m.namespace || len(m.disks) == 0 || !m.disks[0].root ||
-			of.Sources[0] != m.disks[0].claimName {
-			continue
-		} else if i := slices.IndexFunc(list, func(s snapshot) bool { return s.Name == of.Name }); i >= 0 {
-			list[i].claims = append(list[i].claims, claim)
-		} else {
-			list = append(list, snapshot{of, []*corev1.PersistentVolumeClaim{claim}})
-		}
-	}
-	slices.SortStableFunc(list, func(a, b snapshot) int {
-		return a.claims[0].CreationTimestamp.Compare(b.claims[0].CreationTimestamp.Time)
-	})
-	return list
-}
-
-func (s *session) findSnapshot(all inventory, m *machine, name string) (snapshot, error) {
-	for _, found := range all.snapshotsOf(m) {
-		if found.Name == name {
-			return found, nil
-		}
-	}
-	return snapshot{}, fmt.Errorf("VM %s has no snapshot %q: see %s", m.name, name, s.hint("snapshots", m.name))
-}
 
 // isLocal goes by the claim, because a user may not read volumes.
 func isLocal(claim *corev1.PersistentVolumeClaim) bool {
@@ -90,151 +44,126 @@ func snapshotCommand(f *flags) *cobra.Command {
 		Use: "snapshot NAME SNAPSHOT", Short: "Copy the disks of a VM at one moment", Args: cobra.ExactArgs(2),
 		Long: `Copy the local disks of a VM at one moment. The VM can keep running.
 
-A snapshot is on the same client as the VM, so it is no backup.`,
+That moment is always before the end of the command. A snapshot is on the same
+client as the VM, so it is no backup.`,
 	}, func(ctx context.Context, s *session, args []string) error {
-		m, all, err := s.find(ctx, args[0])
+		m, _, err := s.findIdle(ctx, args[0])
 		if err != nil {
 			return err
 		} else if err := errors.Join(checkName("snapshot", args[1]), m.checkCopyable()); err != nil {
 			return err
-		} else if _, err := s.findSnapshot(all, m, args[1]); err == nil {
-			return fmt.Errorf("VM %s has a snapshot %s already: use another name, or run %s", m.name, args[1],
-				s.hint("delete-snapshot", m.name, args[1]))
 		}
-		var made []*corev1.PersistentVolumeClaim
-		if err := s.take(ctx, m, args[1], &made); err != nil {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-			defer cancel()
-			return errors.Join(fmt.Errorf("no snapshot was taken: %w", err), s.deleteClaims(ctx, made))
+		t := &taker{order: s.newOrder(m, vmorder.Snapshot, args[1]), of: m}
+		if err := t.run(ctx); err != nil {
+			return err
 		}
 		fmt.Fprintf(s.out, "VM %s has the snapshot %s. It is on the same client, so it is no backup.\n", m.name, args[1])
 		return nil
 	})
 }
 
-func (s *session) take(ctx context.Context, m *machine, name string, made *[]*corev1.PersistentVolumeClaim) error {
-	of, claims := vmsnapshot.Snapshot{Name: name}, s.kube.CoreV1().PersistentVolumeClaims(s.namespace)
+// A taker takes a snapshot.
+type taker struct {
+	*order
+	of   *machine
+	made []*corev1.PersistentVolumeClaim
+}
+
+func (t *taker) run(ctx context.Context) error {
+	t.follow(ctx, t.root, false)
+	err := t.carryOut(ctx, parts{accepted: t.makeClaims, preparing: "Copying the disks."})
+	switch {
+	case err == nil:
+		return nil
+	case t.last.State == vmorder.Confirmed:
+		return fmt.Errorf("%w\nthe copy is made, and the snapshot may still appear in %s", err, t.hint("snapshots", t.vm))
+	case t.last.State == vmorder.Failed || errors.Is(err, vmorder.ErrGone): // until then, a leader needs the claims
+		ctx, cancel := cleanUpContext(ctx)
+		defer cancel()
+		err = errors.Join(err, t.deleteClaims(ctx, t.made))
+	}
+	return fmt.Errorf("no snapshot was taken: %w", err)
+}
+
+// makeClaims replaces those of a failed snapshot. No other order can change the VM or its snapshots by now.
+func (t *taker) makeClaims(ctx context.Context) error {
+	m, all, err := t.findAgain(ctx, t.of)
+	if err != nil {
+		return err
+	}
+	of := vmsnapshot.Snapshot{Name: t.last.Snapshot}
+	for _, old := range all.snapshots() {
+		if old.Name != of.Name || old.Sources[0] != t.root.Name {
+			continue
+		} else if !old.empty() {
+			whose := map[bool]string{true: "an earlier VM %s has left a snapshot %s", false: "VM %s has a snapshot %s already"}
+			return fmt.Errorf(whose[old.root == nil]+": use another name, or run %s", m.name, of.Name,
+				t.hint("delete-snapshot", m.name, of.Name))
+		} else if err := t.deleteClaims(ctx, old.claims); err != nil {
+			return err
+		} else if err := t.awaitGone(ctx, old.claims); err != nil {
+			return err
+		}
+	}
 	var sources []*corev1.PersistentVolumeClaim
 	for _, d := range m.disks {
 		if d.claim != nil && d.claim.Spec.VolumeName != "" && isLocal(d.claim) && !d.readOnly {
 			of.Sources, sources = append(of.Sources, d.claimName), append(sources, d.claim)
 		} else if !d.readOnly {
-			s.show.note("Warning: the snapshot lacks claim %s, which has no local volume.", d.claimName)
+			t.show.note("Warning: the snapshot lacks claim %s, which has no local volume.", d.claimName)
 		}
 	}
-	w := s.waitFor("snapshot " + name)
 	for _, source := range sources {
 		claim := of.Claim(source)
 		if m.suspended() {
-			claim.Annotations[annotationStopped] = `{"suspended":true}`
+			claim.Annotations[vmorder.StoppedAnnotation] = vmorder.Stopped{Suspended: true}.String()
 		}
-		claim, err := claims.Create(ctx, claim, metav1.CreateOptions{})
+		claim, err := t.kube.CoreV1().PersistentVolumeClaims(t.namespace).Create(ctx, claim, metav1.CreateOptions{})
 		if err != nil {
 			return err
 		}
-		*made = append(*made, claim)
+		t.made = append(t.made, claim)
 	}
-	w.follow(ctx, (*made)[0], true)
-	return w.until(ctx, func() (bool, error) {
-		for _, claim := range *made {
-			now, err := claims.Get(ctx, claim.Name, metav1.GetOptions{})
-			if err != nil && unlessGone(err) == nil {
-				return false, fail(err)
-			} else if err != nil || now.Status.Phase != corev1.ClaimBound {
-				s.show.state("Copying the disks.")
-				return false, errors.Join(err, fail(w.event(vmsnapshot.ReasonFailed)))
-			}
-		}
-		return true, nil
-	})
-}
-
-// listedSnapshot is an item of `vm snapshots -o json`.
-type listedSnapshot struct {
-	Namespace string      `json:"namespace"`
-	VM        string      `json:"vm"`
-	Name      string      `json:"name"`
-	Complete  bool        `json:"complete"`
-	Memory    bool        `json:"memory"`
-	Size      string      `json:"size"`
-	Claims    []string    `json:"claims"`
-	Created   metav1.Time `json:"created"`
-}
-
-func snapshotsCommand(f *flags) *cobra.Command {
-	var output format
-	var everywhere bool
-	cmd := f.command(&cobra.Command{Use: "snapshots [NAME]", Short: "List snapshots", Args: cobra.MaximumNArgs(1)},
-		func(ctx context.Context, s *session, args []string) error {
-			if everywhere && len(args) > 0 {
-				return errors.New("a NAME does not work with -A: select its namespace with -n")
-			} else if everywhere {
-				s.namespace = metav1.NamespaceAll
-			}
-			all, err := s.inventory(ctx, s.namespace)
-			machines := all.machines()
-			if err == nil && len(args) > 0 {
-				machines = make([]*machine, 1)
-				machines[0], all, err = s.find(ctx, args[0])
-			}
-			if err != nil {
-				return err
-			}
-			items, rows := []listedSnapshot{}, [][]string{{"NAMESPACE", "VM", "SNAPSHOT", "STATE", "SIZE", "AGE"}}
-			for _, m := range machines {
-				for _, found := range all.snapshotsOf(m) {
-					l := describeSnapshot(m, found)
-					state := map[bool]string{true: "Complete", false: "Incomplete"}[l.Complete]
-					items, rows = append(items, l), append(rows, []string{l.Namespace, l.VM, l.Name, state, l.Size, age(l.Created)})
-				}
-			}
-			if output != "" {
-				return output.write(s.out, items)
-			} else if len(items) == 0 {
-				s.show.note("No snapshots found.")
-				return nil
-			}
-			return writeTable(s.out, namespacesIf(everywhere, rows))
-		})
-	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "list the snapshots of all namespaces")
-	cmd.Flags().VarP(&output, "output", "o", "json or yaml")
-	return cmd
-}
-
-func describeSnapshot(m *machine, s snapshot) listedSnapshot {
-	l := listedSnapshot{
-		Namespace: m.namespace, VM: m.name, Name: s.Name, Complete: s.complete(), Memory: s.suspended(),
-		Created: s.claims[0].CreationTimestamp,
-	}
-	var size resource.Quantity
-	for _, claim := range s.claims {
-		size.Add(*claim.Spec.Resources.Requests.Storage())
-		l.Claims, l.Size = append(l.Claims, claim.Name), size.String()
-	}
-	return l
+	return nil
 }
 
 func deleteSnapshotCommand(f *flags) *cobra.Command {
 	var yes bool
 	cmd := f.waiting(&cobra.Command{Use: "delete-snapshot NAME SNAPSHOT", Short: "Delete a snapshot", Args: cobra.ExactArgs(2)},
 		func(ctx context.Context, s *session, args []string) error {
-			m, all, err := s.find(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			found, err := s.findSnapshot(all, m, args[1])
-			if err != nil {
-				return err
-			} else if err := s.confirm(yes, "This erases "+claimList(found.claims)+"."); err != nil {
-				return err
-			} else if err := s.deleteClaims(ctx, found.claims); err != nil {
-				return err
-			} else if err := s.awaitGone(ctx, found.claims); err != nil {
-				return err
-			}
-			fmt.Fprintf(s.out, "Snapshot %s of VM %s is deleted.\n", found.Name, m.name)
-			return nil
+			return s.deleteSnapshot(ctx, args[0], args[1], yes)
 		})
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	return cmd
+}
+
+func (s *session) deleteSnapshot(ctx context.Context, vm, name string, yes bool) error {
+	all, err := s.inventory(ctx, s.namespace)
+	if err != nil {
+		return err
+	}
+	found, err := s.findSnapshot(all, vm, name)
+	if err != nil {
+		return err
+	} else if err := s.checkNoClone(all, found.claims); err != nil {
+		return err
+	} else if err := s.confirm(yes, "This erases "+claimList(found.claims)+"."); err != nil {
+		return err
+	}
+	if found.root != nil {
+		o, err := s.orderIn(ctx, found.root)
+		if err == nil && o.Open() && o.Snapshot == name {
+			err = s.awaitTurn(ctx, vm, found.root, o)
+		}
+		if err != nil && !errors.Is(err, vmorder.ErrGone) {
+			return err
+		}
+	}
+	if err := s.deleteClaims(ctx, found.claims); err != nil {
+		return err
+	} else if err := s.awaitGone(ctx, found.claims); err != nil {
+		return err
+	}
+	fmt.Fprintf(s.out, "Snapshot %s of VM %s is deleted.\n", name, vm)
+	return nil
 }

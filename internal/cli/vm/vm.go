@@ -58,7 +58,6 @@ type flags struct {
 	rules     *clientcmd.ClientConfigLoadingRules
 	overrides clientcmd.ConfigOverrides
 	set       *pflag.FlagSet
-	timeout   time.Duration
 }
 
 func (f *flags) kubeconfig() clientcmd.ClientConfig {
@@ -103,13 +102,7 @@ func (f *flags) command(cmd *cobra.Command, run verb) *cobra.Command {
 			return err
 		}
 		defer s.show.clear()
-		ctx := cmd.Context()
-		if cmd.Flags().Lookup("timeout") != nil && f.timeout > 0 {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeoutCause(ctx, f.timeout, fmt.Errorf("--timeout of %s has passed", f.timeout))
-			defer cancel()
-		}
-		return run(ctx, s, args)
+		return run(cmd.Context(), s, args)
 	}
 	if cmd.ValidArgsFunction == nil {
 		cmd.ValidArgsFunction = f.complete
@@ -119,8 +112,21 @@ func (f *flags) command(cmd *cobra.Command, run verb) *cobra.Command {
 
 // waiting is [flags.command] with --timeout.
 func (f *flags) waiting(cmd *cobra.Command, run verb) *cobra.Command {
-	cmd.Flags().DurationVar(&f.timeout, "timeout", 30*time.Minute, "how long to wait for the result; 0 means no limit")
-	return f.command(cmd, run)
+	limit := cmd.Flags().Duration("timeout", usualTimeout, "how long to wait for the result; 0 means no limit")
+	return f.command(cmd, func(ctx context.Context, s *session, args []string) error {
+		ctx, cancel := withTimeout(ctx, *limit)
+		defer cancel()
+		return run(ctx, s, args)
+	})
+}
+
+const usualTimeout = 30 * time.Minute
+
+func withTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	if limit <= 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("--timeout of %s has passed", limit))
 }
 
 func (f *flags) complete(cmd *cobra.Command, args []string, prefix string) (names []string, _ cobra.ShellCompDirective) {

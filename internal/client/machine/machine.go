@@ -7,7 +7,7 @@
 //   - The phase is not stored. [Derive] computes it from qemu's status and the marks on the disk, so a restarted agent
 //     takes the same way as the first one.
 //   - One operation runs at a time: the start, a copy, a growth or a suspend. A suspend cancels copies and growth, and
-//     waits for a start.
+//     waits for a start. A suspend on trial keeps the guest standing until the pod ends, or lets it go on.
 //   - The QMP connection lasts as long as qemu, so an idle VM gets no new one, also not for metrics. It carries one
 //     request at a time. It ends after a message of over 1 MiB, a flood of events, or a request without an answer. The
 //     next request connects again.

@@ -24,7 +24,7 @@ const (
 // The reasons why work is refused or cancelled.
 var (
 	ErrEnded     = errors.New("the VM has ended")
-	ErrSuspended = errors.New("the VM is being suspended: try again when its pod has ended")
+	ErrSuspended = errors.New("the VM is being suspended: try again afterwards")
 	ErrNoControl = errors.New("the VM has the first definition of the machine, without a control socket: recreate the pod")
 )
 

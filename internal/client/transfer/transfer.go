@@ -35,7 +35,9 @@ type Server struct {
 	// Disk describes the file system at a path.
 	Disk func(path string) (agentapi.FileSystem, error)
 	// VM returns the running VM that writes to the directory of a volume, or nil. It is optional.
-	VM  func(dir string) VM
+	VM func(dir string) VM
+	// Try carries out a trial. It is optional.
+	Try func(context.Context, Trial) error
 	Log hclog.Logger
 
 	// moments maps an ID to its *moment.
@@ -87,7 +89,9 @@ func (s *Server) do(ctx context.Context, j *job) (r volumeapi.Result, err error)
 	if !validNames.MatchString(j.Volume + j.Move) {
 		return r, volumestore.ErrName
 	}
-	if j.Action != volumeapi.Receive {
+	if (j.Action == volumeapi.Suspend || j.Action == volumeapi.Upload) && s.Try != nil {
+		return r, s.try(ctx, j)
+	} else if j.Action != volumeapi.Receive {
 		go func() { _, _ = j.conn.Wait(); j.cancel() }()
 	}
 	switch j.Action {

@@ -172,6 +172,9 @@ func (s *Service) copyClone(ctx context.Context, c *clone) error {
 	}
 	defer end()
 	v, err := s.resting(ctx, key)
+	if err == nil {
+		err = checkSource(c.Claim, v)
+	}
 	if err != nil {
 		return err
 	}

@@ -12,14 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
-
-func (w *world) orderRestore() {
-	w.changeData(func(c *corev1.PersistentVolumeClaim) { c.Annotations = map[string]string{vmsnapshot.Restore: "s"} })
-	time.Sleep(time.Minute)
-}
 
 // writeAsVM writes to the claim data and ends, unless the leader keeps pods out of it.
 func (w *world) writeAsVM(text string) (ran bool) {
@@ -59,7 +54,8 @@ func TestQueuedRestoreKeepsLaterWrites(t *testing.T) {
 		for leave, err := w.leader.cloning.Acquire(ctx, "n", 1); err == nil; leave, err = w.leader.cloning.Acquire(ctx, "n", 1) {
 			clones = append(clones, leave)
 		}
-		w.orderRestore()
+		w.command(vmorder.Restore, vmorder.Confirmed)
+		time.Sleep(time.Minute)
 		ran := w.writeAsVM("later")
 		for _, leave := range clones {
 			leave()
@@ -70,21 +66,64 @@ func TestQueuedRestoreKeepsLaterWrites(t *testing.T) {
 	})
 }
 
-// etcd can be restored to the time between an order and its removal.
+// etcd can be restored to any time of an order.
 func TestRestoreIsNotRepeatedAfterRestoreOfEtcd(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addSnapshot()
-		w.orderRestore()
-		saved := w.changeData(func(*corev1.PersistentVolumeClaim) {})
 		w.serveSnapshots()
-		w.wantData("snapshot")
-		if !w.writeAsVM("later") {
+		w.command(vmorder.Restore, vmorder.Confirmed)
+		w.wantResult(vmorder.Done, "")
+		if w.wantData("snapshot"); !w.writeAsVM("later") {
 			w.t.Fatal("the VM cannot start after the restore")
 		}
-		w.locked(func() { w.kill["leader"]() })
-		w.must(w.objects.Update(snapshotClaims, saved, "n"))
-		w.locked(func() { w.restart("leader") })
+		done := w.order()
+		for _, done.State = range []vmorder.State{
+			vmorder.Placed, vmorder.Accepted, vmorder.Started, vmorder.Prepared, vmorder.Confirmed,
+		} {
+			w.locked(func() { w.kill["leader"]() })
+			w.changeData(func(c *corev1.PersistentVolumeClaim) { c.Annotations = nil })
+			w.answer(done, done.State)
+			w.replaceLeader()
+			w.wantResult(vmorder.Failed, "")
+			w.wantData("later")
+		}
+	})
+}
+
+// The command is killed while the guest shuts down. The next end of the VM's pod must not bring the restore.
+func TestRestoreOfKilledCommand(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addSnapshot()
 		w.serveSnapshots()
+		if w.command(vmorder.Restore, vmorder.Started); w.order().State != vmorder.Prepared || w.writeAsVM("early") {
+			t.Fatalf("a pod can start beside the order, which is %s", w.order().State)
+		}
+		o := w.order()
+		if w.wantResult(vmorder.Failed, "the deadline has passed"); !w.writeAsVM("later") {
+			t.Fatal("the VM cannot start after the deadline")
+		}
+		w.answer(o, vmorder.Confirmed) // the command had only been stopped
+		w.wantResult(vmorder.Failed, "the deadline has passed")
 		w.wantData("later")
+	})
+}
+
+// A command that waits longer than the lease keeps its order.
+func TestRenewedRestore(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addSnapshot()
+		memory := w.claim("data.s")
+		memory.Annotations[vmorder.StoppedAnnotation] = vmorder.Stopped{Suspended: true}.String()
+		w.must(w.objects.Update(snapshotClaims, memory, "n"))
+		w.serveSnapshots()
+		w.command(vmorder.Restore, vmorder.Started)
+		for range 100 {
+			w.answer(w.order(), vmorder.Prepared)
+		}
+		w.answer(w.order(), vmorder.Confirmed)
+		w.wantResult(vmorder.Done, "")
+		if w.wantData("snapshot"); !vmorder.StoppedIn(w.claim("data")).Suspended {
+			t.Error("the result does not say that the VM has a memory")
+		}
 	})
 }

@@ -5,237 +5,140 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/util/workqueue"
+	"k8s.io/client-go/util/retry"
 	storage "k8s.io/component-helpers/storage/volume"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmsnapshot"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 )
 
-// snapshots carries out the orders of package vmsnapshot. It makes all volumes of a snapshot at once, on the client of
-// their sources. The provisioner then finds them, as it would find those of an earlier leader.
-type snapshots struct {
-	*Service
-	claims cache.Store
-	// attempts maps the first claim of a snapshot to its [attempt].
-	attempts *sync.Map
-}
+// A snapshot is the work that takes one. It makes all its volumes at once, on the client of their sources. The
+// provisioner then finds them, as it would find those of an earlier leader.
+type snapshot struct {
+	vmOrders
+	root *corev1.PersistentVolumeClaim
+	name string
 
-// ServeSnapshots follows the claims in the background, until the term of s ends. The caller starts the informer. s may
-// be nil.
-func ServeSnapshots(s *Service, claims cache.SharedInformer) {
-	if s == nil {
-		return
-	}
-	queue := workqueue.NewTypedRateLimitingQueue(
-		workqueue.NewTypedItemExponentialFailureRateLimiter[types.NamespacedName](time.Second, time.Minute))
-	context.AfterFunc(s.term, queue.ShutDown)
-	changed := func(x any) {
-		if missed, ok := x.(cache.DeletedFinalStateUnknown); ok {
-			x = missed.Obj
-		}
-		claim := x.(*corev1.PersistentVolumeClaim)
-		if of, ok := vmsnapshot.Of(claim); ok && isUnbound(claim) {
-			queue.Add(types.NamespacedName{Namespace: claim.Namespace, Name: vmsnapshot.ClaimName(of.Sources[0], of.Name)})
-		} else if awaitsRestore(claim) {
-			queue.Add(keyOf(claim))
-		}
-	}
-	_, _ = claims.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
-		AddFunc: changed, DeleteFunc: changed, UpdateFunc: func(old, x any) { changed(old); changed(x) },
-	})
-	server := snapshots{s, claims.GetStore(), &sync.Map{}}
-	go func() {
-		for key, ended := queue.Get(); !ended; key, ended = queue.Get() {
-			go func() { // the shares of clones bound the work
-				defer queue.Done(key)
-				if err := server.sync(key); err != nil && s.term.Err() == nil {
-					s.Log.Debug("a snapshot or a restore failed, retrying", "claim", key, "error", err)
-					queue.AddRateLimited(key)
-				} else {
-					queue.Forget(key)
-				}
-			}()
-		}
-	}()
-}
-
-func (s snapshots) sync(key types.NamespacedName) error {
-	if !closedWithin(s.term, patience, s.started) || !until(s.term, s.Volumes.HasSynced) {
-		return errStarting
-	}
-	if err := s.sweep(key); err != nil {
-		return err
-	}
-	claim, err := s.getClaim(s.term, key)
-	if apierrors.IsNotFound(err) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	of, isSnapshot := vmsnapshot.Of(claim)
-	if !isSnapshot {
-		if awaitsRestore(claim) && s.isOurs(key) {
-			return s.serveRestore(claim)
-		}
-		return nil
-	} else if !s.isOurs(sourceOf(claim)) {
-		return nil
-	}
-	members, err := s.members(key.Namespace, of)
-	if apierrors.IsNotFound(err) { // its creation brings us back
-		return nil
-	} else if err == nil && slices.ContainsFunc(members, isUnbound) {
-		err = s.take(members)
-	}
-	if err != nil && !errors.Is(err, errClaimDeleted) && s.term.Err() == nil {
-		s.Recorder.Event(claim, corev1.EventTypeWarning, vmsnapshot.ReasonFailed, err.Error())
-	}
-	return err
-}
-
-func isUnbound(claim *corev1.PersistentVolumeClaim) bool { return claim.Spec.VolumeName == "" }
-
-// cached returns nil for a claim that is deleted.
-func (s snapshots) cached(key types.NamespacedName) *corev1.PersistentVolumeClaim {
-	x, _, _ := s.claims.GetByKey(key.String())
-	if claim, ok := x.(*corev1.PersistentVolumeClaim); ok && claim.DeletionTimestamp == nil {
-		return claim
-	}
-	return nil
-}
-
-// isOurs reports whether a claim has a local volume of this site.
-func (s snapshots) isOurs(key types.NamespacedName) bool {
-	claim := s.cached(key)
-	if claim == nil {
-		return false
-	}
-	x, _, _ := s.Volumes.GetStore().GetByKey(claim.Spec.VolumeName)
-	pv, ok := x.(*corev1.PersistentVolume)
-	return ok && localpv.Client(pv) != "" && site.Of(pv.Labels) == s.Site
-}
-
-// members returns the claims of a snapshot, in the order of its sources.
-func (s snapshots) members(namespace string, of vmsnapshot.Snapshot) (all []*corev1.PersistentVolumeClaim, _ error) {
-	for _, source := range of.Sources {
-		claim, err := s.getClaim(s.term, types.NamespacedName{Namespace: namespace, Name: vmsnapshot.ClaimName(source, of.Name)})
-		if err != nil {
-			return nil, err
-		} else if other, ok := vmsnapshot.Of(claim); !ok || !other.Equal(of) {
-			return nil, fmt.Errorf("claim %s belongs to another snapshot: use another name", claim.Name)
-		} else if claim.DeletionTimestamp != nil {
-			return nil, errClaimDeleted
-		}
-		all = append(all, claim)
-	}
-	return all, nil
+	claims []*corev1.PersistentVolumeClaim
+	// client is empty until it may have volumes of the claims.
+	client string
+	at     time.Time
+	// moment is nil unless the VM runs.
+	moment *moment
 }
 
 // handleOf returns the name that the provisioner gives to the volume of a claim.
 func handleOf(claim *corev1.PersistentVolumeClaim) string { return "pvc-" + string(claim.UID) }
 
-// take returns when each claim of a snapshot has its volume, or is deleted.
-func (s snapshots) take(members []*corev1.PersistentVolumeClaim) error {
-	until(s.term, func() bool { // a claim that the cache lacks would count as deleted
-		return !slices.ContainsFunc(members, func(c *corev1.PersistentVolumeClaim) bool {
-			return s.isGone(c) && s.exists(c)
-		})
-	})
-	ctx, cancel := context.WithCancelCause(s.term)
-	defer cancel(nil)
-	go func() {
-		if until(ctx, func() bool { return slices.ContainsFunc(members, s.isGone) }) {
-			cancel(errClaimDeleted)
-		}
-	}()
-	client, err := s.makeVolumes(ctx, members)
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
+func (s *snapshot) prepare(ctx context.Context) (_ time.Time, err error) {
+	if s.claims, err = s.members(ctx, s.root, s.name); err != nil {
+		return s.at, err
+	} else if slices.ContainsFunc(s.claims, func(c *corev1.PersistentVolumeClaim) bool { return !isUnbound(c) || isTaken(c) }) {
+		return s.at, fmt.Errorf("snapshot %s exists already: use another name", s.name)
 	}
+	leave, err := s.cloning.Acquire(ctx, s.root.Namespace, 1)
 	if err != nil {
-		return err
+		return s.at, err
 	}
-	for _, claim := range members {
-		s.Catalog.add(localpv.Place{Client: client, Volume: handleOf(claim)})
-		if err := s.selectNode(claim, client); err != nil {
+	defer leave()
+	var sources []*volume
+	order := volumeapi.Order{Action: volumeapi.Duplicate, Namespace: s.root.Namespace}
+	var admits []func()
+	for _, claim := range s.claims {
+		admit, end, err := s.beginTask(sourceOf(claim), cloned, false)
+		if err != nil {
+			return s.at, err
+		}
+		defer end()
+		v, err := s.resting(ctx, sourceOf(claim))
+		if err == nil {
+			err = errors.Join(checkSource(claim, v), s.checkMember(ctx, claim, v))
+		}
+		if err != nil {
+			return s.at, err
+		}
+		sources, admits = append(sources, v), append(admits, admit)
+		order.Pairs = append(order.Pairs, volumeapi.Pair{From: v.handle(), To: handleOf(claim)})
+	}
+	client, err := s.commonClient(sources)
+	if err != nil {
+		return s.at, err
+	}
+	ctx, endMoment := context.WithCancel(ctx)
+	defer endMoment()
+	if s.moment, err = s.momentOf(ctx, sources); err != nil {
+		return s.at, err
+	}
+	if s.at, order.Moment = time.Now(), s.moment.id(); s.moment != nil {
+		s.at = s.moment.At
+		for _, admit := range admits {
+			admit()
+		}
+	}
+	s.client = client
+	return s.at, s.moment.explain(s.duplicate(ctx, client, order))
+}
+
+func isTaken(claim *corev1.PersistentVolumeClaim) bool {
+	return claim.Annotations[vmsnapshot.Taken] != ""
+}
+
+// bindingPatience is how long the provisioner gets for the claims of a snapshot.
+const bindingPatience = 2 * time.Minute
+
+func (s *snapshot) commit(ctx context.Context, _ <-chan struct{}) (time.Time, error) {
+	what := "the claims while no pod writes to them"
+	if s.moment != nil {
+		if what = s.moment.String(); s.moment.warning() != "" {
+			s.Recorder.Event(s.root, corev1.EventTypeWarning, reasonNotFrozen, s.moment.warning())
+		}
+	}
+	if err := s.bind(ctx); err != nil {
+		return s.at, err
+	}
+	s.Recorder.Eventf(s.claims[0], corev1.EventTypeNormal, "SnapshotTaken", "The snapshot is a copy of %s", what)
+	return s.at, nil
+}
+
+// bind returns when each claim has its volume.
+func (s *snapshot) bind(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, bindingPatience)
+	defer cancel()
+	for _, claim := range s.claims {
+		s.Catalog.add(localpv.Place{Client: s.client, Volume: handleOf(claim)})
+		if err := s.handOver(ctx, claim); err != nil {
 			return err
 		}
 	}
-	for _, claim := range members {
-		until(s.term, func() bool {
+	for _, claim := range s.claims {
+		var bound bool
+		until(ctx, func() bool {
 			// An earlier listing of the client can replace the entry.
-			s.Catalog.add(localpv.Place{Client: client, Volume: handleOf(claim)})
+			s.Catalog.add(localpv.Place{Client: s.client, Volume: handleOf(claim)})
 			now := s.cached(keyOf(claim))
-			return now == nil || now.UID != claim.UID || !isUnbound(now)
+			gone := now == nil || now.UID != claim.UID || now.DeletionTimestamp != nil
+			bound = !gone && now.Status.Phase == corev1.ClaimBound
+			return gone || bound
 		})
-	}
-	return nil
-}
-
-// An attempt has the claims for which a client may have a volume without a PersistentVolume.
-type attempt struct {
-	client string
-	claims []*corev1.PersistentVolumeClaim
-}
-
-// sweep erases the volumes of deleted claims. Nothing else would, and no quota counts them. It keeps the attempt of a
-// snapshot until each of its claims is bound or deleted.
-func (s snapshots) sweep(key types.NamespacedName) error {
-	x, ok := s.attempts.Load(key)
-	if !ok {
-		return nil
-	}
-	last := x.(attempt)
-	next := attempt{client: last.client}
-	for _, claim := range last.claims {
-		now, err := s.getClaim(s.term, keyOf(claim))
-		_, known := s.Clients.Client(last.client)
-		switch {
-		case err != nil && !apierrors.IsNotFound(err):
-			return err
-		case err == nil && now.UID == claim.UID && !isUnbound(now), !known:
-		case err == nil && now.UID == claim.UID && now.DeletionTimestamp == nil:
-			next.claims = append(next.claims, claim)
-		default: // with a PersistentVolume, it has a label that refuses this, or goes anyway
-			order := volumeapi.Order{Action: volumeapi.Erase, Volume: handleOf(claim), Proof: volumeapi.Proof{Made: true}}
-			if _, err := s.ask(s.term, last.client, order); err != nil {
-				return err
-			}
+		if !bound {
+			return fmt.Errorf("claim %s is deleted, or has got no volume: see its events", claim.Name)
 		}
 	}
-	if s.attempts.Store(key, next); len(next.claims) == 0 {
-		s.attempts.Delete(key)
-	}
 	return nil
 }
 
-// isGone asks the cache.
-func (s snapshots) isGone(claim *corev1.PersistentVolumeClaim) bool {
-	now := s.cached(keyOf(claim))
-	return now == nil || now.UID != claim.UID
-}
-
-// exists asks the API server. In doubt, it returns true.
-func (s snapshots) exists(claim *corev1.PersistentVolumeClaim) bool {
-	now, err := s.getClaim(s.term, keyOf(claim))
-	return !apierrors.IsNotFound(err) && (err != nil || now.UID == claim.UID && now.DeletionTimestamp == nil)
-}
-
-// selectNode starts the provisioner, as the scheduler would.
-func (s snapshots) selectNode(claim *corev1.PersistentVolumeClaim, client string) (err error) {
-	on, _ := s.Clients.Client(client)
+// handOver notes the moment in a claim, and starts the provisioner, as the scheduler would.
+func (s *snapshot) handOver(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	on, _ := s.Clients.Client(s.client)
 	var node string
 	for _, n := range s.Nodes { // the Node of a client comes after that of its pool
 		if n.Has(on) {
@@ -243,78 +146,76 @@ func (s snapshots) selectNode(claim *corev1.PersistentVolumeClaim, client string
 		}
 	}
 	if node == "" {
-		return fmt.Errorf("client %s belongs to no virtual node: move the claims", s.clientName(client))
-	} else if isUnbound(claim) && claim.Annotations[storage.AnnSelectedNode] == "" {
-		_, err = s.annotateClaim(s.term, keyOf(claim), storage.AnnSelectedNode, node)
+		return fmt.Errorf("client %s belongs to no virtual node: move the claims", s.clientName(s.client))
 	}
-	return err
+	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		now, err := s.getClaim(ctx, keyOf(claim))
+		if err != nil || now.UID != claim.UID || isTaken(now) {
+			return err
+		}
+		metav1.SetMetaDataAnnotation(&now.ObjectMeta, vmsnapshot.Taken, s.at.UTC().Format(time.RFC3339Nano))
+		metav1.SetMetaDataAnnotation(&now.ObjectMeta, storage.AnnSelectedNode, node)
+		_, err = s.Kube.CoreV1().PersistentVolumeClaims(now.Namespace).Update(ctx, now, metav1.UpdateOptions{})
+		return err
+	})
 }
 
-// makeVolumes copies the sources, unless an earlier attempt has.
-func (s snapshots) makeVolumes(ctx context.Context, members []*corev1.PersistentVolumeClaim) (client string, _ error) {
-	namespace := members[0].Namespace
-	leave, err := s.cloning.Acquire(ctx, namespace, 1)
-	if err != nil {
-		return "", err
+// takeOver completes a confirmed snapshot, whose volumes exist.
+func (s *snapshot) takeOver(ctx context.Context, o vmorder.Order) error {
+	source, err := s.volume(ctx, keyOf(s.root))
+	if err == nil {
+		s.claims, err = s.members(ctx, s.root, s.name)
 	}
-	defer leave()
-	var sources []*volume
-	order := volumeapi.Order{Action: volumeapi.Duplicate, Namespace: namespace}
-	var admits []func()
-	for _, claim := range members {
-		admit, end, err := s.beginTask(sourceOf(claim), cloned, false)
-		if err != nil {
-			return "", err
-		}
-		defer end()
-		v, err := s.resting(ctx, sourceOf(claim))
-		if err == nil {
-			err = s.checkMember(ctx, claim, v)
-		}
-		if err != nil {
-			return "", err
-		}
-		sources, admits = append(sources, v), append(admits, admit)
-		order.Pairs = append(order.Pairs, volumeapi.Pair{From: v.handle(), To: handleOf(claim)})
+	if err == nil {
+		s.client, s.at = source.client(), o.Moment
 	}
-	if client, err = s.commonClient(sources); err != nil {
-		return "", err
+	if err != nil || o.State != vmorder.Confirmed || o.GivenUp {
+		return errInterrupted
 	}
-	s.attempts.Store(keyOf(members[0]), attempt{client, members})
-	for _, pair := range order.Pairs {
-		found, err := s.ask(ctx, client, volumeapi.Order{Action: volumeapi.Inspect, Volume: pair.To, Brief: true})
-		if err != nil || found.Exists { // then all exist, or have been deleted since
-			return client, err
+	until(ctx, func() bool { return s.Connected(s.client) || time.Since(s.since) > patience })
+	for _, claim := range s.claims {
+		found, err := s.ask(ctx, s.client, volumeapi.Order{Action: volumeapi.Inspect, Volume: handleOf(claim), Brief: true})
+		if !found.Exists {
+			return errors.Join(errInterrupted, err)
 		}
 	}
-	if slices.ContainsFunc(members, func(c *corev1.PersistentVolumeClaim) bool { return !isUnbound(c) }) {
-		return client, errors.New("only some claims of the snapshot have a volume: delete them all")
+	return s.bind(ctx)
+}
+
+// end erases the volumes of a failed snapshot in the background. Nothing else would, and no quota counts them.
+func (s *snapshot) end(result error) {
+	if result == nil || s.client == "" {
+		return
 	}
-	ctx, endMoment := context.WithCancel(ctx)
-	defer endMoment()
-	m, err := s.momentOf(ctx, sources)
-	if err != nil {
-		return client, err
-	}
-	what := "the claims while no pod writes to them"
-	if order.Moment = m.id(); m != nil {
-		what = m.String()
-		for _, admit := range admits {
-			admit()
+	go func() {
+		for pause := time.Second; ; pause = min(2*pause, 5*time.Minute) {
+			if s.claims = slices.DeleteFunc(s.claims, s.sweep); len(s.claims) == 0 || !timeutil.Sleep(s.term, pause) {
+				return
+			}
 		}
+	}()
+}
+
+// sweep reports whether the client no longer has a volume of the claim without a PersistentVolume.
+func (s *snapshot) sweep(claim *corev1.PersistentVolumeClaim) bool {
+	now, err := s.getClaim(s.term, keyOf(claim))
+	_, known := s.Clients.Client(s.client)
+	switch exists := err == nil && now.UID == claim.UID; {
+	case err != nil && !apierrors.IsNotFound(err):
+		return false
+	case exists && !isUnbound(now), !known:
+		return true
+	case exists && isTaken(now) && now.DeletionTimestamp == nil: // the provisioner may be at work
+		return false
 	}
-	if err := s.duplicate(ctx, client, order); err != nil {
-		return client, m.explain(err)
-	}
-	if m != nil && m.warning() != "" {
-		s.Recorder.Event(members[0], corev1.EventTypeWarning, reasonNotFrozen, m.warning())
-	}
-	s.Recorder.Eventf(members[0], corev1.EventTypeNormal, vmsnapshot.ReasonTaken, "The snapshot is a copy of %s", what)
-	return client, nil
+	// With a PersistentVolume, it has a label that refuses this, or goes anyway.
+	order := volumeapi.Order{Action: volumeapi.Erase, Volume: handleOf(claim), Proof: volumeapi.Proof{Made: true}}
+	_, err = s.ask(s.term, s.client, order)
+	return err == nil
 }
 
 // checkMember returns an error unless the provisioner will take the copy, and quotas count it like its source.
-func (s snapshots) checkMember(ctx context.Context, claim *corev1.PersistentVolumeClaim, source *volume) error {
+func (s *snapshot) checkMember(ctx context.Context, claim *corev1.PersistentVolumeClaim, source *volume) error {
 	name, least := storage.GetPersistentVolumeClaimClass(source.claim), source.claim.Spec.Resources.Requests.Storage()
 	if storage.GetPersistentVolumeClaimClass(claim) != name || claim.Spec.Resources.Requests.Storage().Cmp(*least) < 0 {
 		return fmt.Errorf("claim %s needs the StorageClass %q and at least %s, like its source", claim.Name, name, least)
@@ -328,24 +229,13 @@ func (s snapshots) checkMember(ctx context.Context, claim *corev1.PersistentVolu
 	return nil
 }
 
-func (s snapshots) commonClient(volumes []*volume) (string, error) {
-	first := volumes[0]
-	for _, v := range volumes {
-		if v.client() != first.client() {
-			return "", fmt.Errorf("claims %s and %s are on different clients: move them with kubectl nomad volume move --to",
-				first.claim.Name, v.claim.Name)
-		}
-	}
-	return first.client(), nil
-}
-
 // momentOf returns nil if no pod writes to the volumes. Otherwise, one VM must write to all of them.
-func (s snapshots) momentOf(ctx context.Context, volumes []*volume) (*moment, error) {
+func (s *snapshot) momentOf(ctx context.Context, volumes []*volume) (*moment, error) {
 	var first *reservation.Holder
 	for i, v := range volumes {
 		vm, err := s.runningVM(ctx, v)
 		if err == nil && vm == nil {
-			err = s.awaitIdle(ctx, v, cloned, endingPods)
+			err = s.awaitNoWriter(ctx, v)
 		}
 		if err != nil {
 			return nil, err
@@ -362,9 +252,13 @@ func (s snapshots) momentOf(ctx context.Context, volumes []*volume) (*moment, er
 	return s.capture(ctx, first, volumes)
 }
 
-func (s snapshots) duplicate(ctx context.Context, client string, o volumeapi.Order) (err error) {
-	if _, o.Reserve, err = s.room(ctx, client); err == nil {
-		_, err = s.ask(ctx, client, o)
+// writerPatience is how long a snapshot waits for a writer whose pod is not ending. The status of a container's pod
+// follows its end by a moment.
+const writerPatience = 3 * time.Second
+
+func (s *snapshot) awaitNoWriter(ctx context.Context, v *volume) error {
+	if err := s.awaitIdle(ctx, v, cloned, endingPods); err == nil || !timeutil.Sleep(ctx, writerPatience) {
+		return err
 	}
-	return err
+	return s.awaitIdle(ctx, v, cloned, patience)
 }

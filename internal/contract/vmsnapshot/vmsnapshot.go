@@ -1,15 +1,12 @@
-// Package vmsnapshot defines the snapshot of a VM's local claims, and its restore. Both are orders in claims, so they
-// need no right outside the namespace, and quotas count them (docs/design/storage.md).
+// Package vmsnapshot defines the snapshots and clones of a VM's local claims. They are claims, so they need no right
+// outside the namespace, and quotas count them (docs/design/storage.md).
 //
-// A snapshot is a set of claims with a dataSource, a label, and the list of all sources. When all exist, the leader has
-// the agent copy the sources on their client. It then selects a Node, and the provisioner finds the volumes.
+// A snapshot is a set of claims with a dataSource, a label, and the list of all sources. For an order of package vmorder,
+// the leader has the agent copy the sources on their client. It then selects a Node, and the provisioner finds the
+// volumes. Without an order, the claims never get data.
 //
-// A restore is an annotation of the first source. The leader removes it before it begins, because a repetition could
-// undo later writes. The same order of the agent then copies the other way. The client remembers the order, in case a
-// restore of etcd brings it back.
-//
-// The agent stages all copies, and writes a journal. It then exchanges each with its volume. Whoever opens a volume
-// first completes the journal.
+// For a restore, the agent copies the other way. It stages all copies, and writes a journal. It then exchanges each with
+// its volume. Whoever opens a volume first completes the journal.
 package vmsnapshot
 
 import (
@@ -25,16 +22,8 @@ const (
 	Label = "nomad-kubelet.io/snapshot"
 	// Sources is an annotation of these claims. It has the names of all claims that the snapshot copies, with commas.
 	Sources = "nomad-kubelet.io/snapshot-of"
-
-	// Restore is an annotation of the first source, with the name of a snapshot. The leader replaces it with Status
-	// before it begins, so no order is carried out twice.
-	Restore = "nomad-kubelet.io/restore"
-	// Status is [Running], [Done], or why the restore has failed.
-	Status        = "nomad-kubelet.io/restore-status"
-	Running, Done = "running", "done"
-
-	// The reasons of the events of the snapshot's first claim.
-	ReasonFailed, ReasonTaken = "SnapshotFailed", "SnapshotTaken"
+	// Taken is an annotation of these claims, with the moment of their data. The first format lacks it.
+	Taken = "nomad-kubelet.io/snapshot-taken"
 
 	// MostClaims is above the number of a VM's disks.
 	MostClaims = 32
@@ -67,14 +56,16 @@ func (s Snapshot) Equal(other Snapshot) bool {
 func (s Snapshot) Claim(source *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
 	claim := Clone(source, ClaimName(source.Name, s.Name))
 	claim.Labels = map[string]string{Label: s.Name}
-	claim.Annotations = map[string]string{Sources: strings.Join(s.Sources, ",")}
+	claim.Annotations[Sources] = strings.Join(s.Sources, ",")
 	return claim
 }
 
 // Clone returns a claim of the same class and size whose dataSource is the source.
 func Clone(source *corev1.PersistentVolumeClaim, name string) *corev1.PersistentVolumeClaim {
 	return &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: source.Namespace, Name: name},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: source.Namespace, Name: name, Annotations: map[string]string{SourceUID: string(UID(source))},
+		},
 		Spec: corev1.PersistentVolumeClaimSpec{
 			StorageClassName: source.Spec.StorageClassName, AccessModes: source.Spec.AccessModes,
 			Resources:  source.Spec.Resources,

@@ -3,9 +3,11 @@
 // The pod's image begins with [Scheme]. Until its root volume has a disk, port-forward reaches the agent at [Port]. So
 // an upload needs no right outside the namespace.
 //
-//  1. The agent sends a line with [greeting].
-//  2. The user sends the size in 8 bytes, and the file.
-//  3. The agent sends an empty line when the disk is in the volume, or at any time a line with its error.
+//  1. The agent sends a line with [greeting] and the ID of the order that it expects. Without one, it hangs up.
+//  2. The user of that order sends the size in 8 bytes, and the file.
+//  3. The agent sends an empty line when it has checked the file, or at any time a line with its error.
+//
+// The file becomes the disk only when the order is confirmed (package vmorder).
 package vmupload
 
 import (
@@ -22,7 +24,7 @@ const (
 	Scheme = "upload://"
 	Port   = 1
 
-	greeting = "nomad-kubelet upload 1"
+	greeting = "nomad-kubelet upload 2 "
 )
 
 // Is reports whether the image of a VM is uploaded.
@@ -36,10 +38,17 @@ type Refusal string
 
 func (r Refusal) Error() string { return string(r) }
 
-// Send returns when the VM has the file as its disk. The caller must then close the connection, also after an error.
-func Send(conn io.ReadWriter, file io.Reader, size int64) error {
+// Awaits reports whether the other side is an agent that waits for a disk. An agent with another protocol counts, so
+// that the order names the cause.
+func Awaits(conn io.Reader) bool {
+	line := bufio.NewScanner(conn)
+	return line.Scan() && strings.HasPrefix(line.Text(), strings.TrimSuffix(greeting, "2 "))
+}
+
+// Send returns when the agent has checked the file. The caller must then close the connection, also after an error.
+func Send(conn io.ReadWriter, order string, file io.Reader, size int64) error {
 	answers := bufio.NewScanner(conn)
-	if !answers.Scan() || answers.Text() != greeting {
+	if !answers.Scan() || answers.Text() != greeting+order {
 		return errors.Join(ErrNotReady, answers.Err())
 	}
 	unread := make(chan error, 1)
@@ -89,13 +98,19 @@ func (s *source) Read(p []byte) (int, error) {
 // ErrCut means that the user has hung up before the end of the file.
 var ErrCut = errors.New("the upload was interrupted")
 
-// Accept returns the file of a user. Call [Answer] afterwards.
-func Accept(conn io.ReadWriter) (file io.Reader, size int64, err error) {
-	if _, err = fmt.Fprintln(conn, greeting); err == nil {
+// Greet tells a user that the agent waits for a disk, but has no order.
+func Greet(conn io.Writer) { _, _ = fmt.Fprintln(conn, greeting) } // the user sees a broken connection
+
+// ErrNoFile means that the user has hung up after the greeting.
+var ErrNoFile = errors.New("no file was sent")
+
+// Accept returns the file for an order. Call [Answer] afterwards.
+func Accept(conn io.ReadWriter, order string) (file io.Reader, size int64, err error) {
+	if _, err = fmt.Fprintln(conn, greeting+order); err == nil {
 		err = binary.Read(conn, binary.BigEndian, &size)
 	}
 	if err != nil || size < 0 {
-		return nil, 0, ErrCut
+		return nil, 0, ErrNoFile
 	}
 	return &whole{io.LimitedReader{R: conn, N: size}}, size, nil
 }

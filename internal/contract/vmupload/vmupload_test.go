@@ -23,7 +23,7 @@ func TestUpload(t *testing.T) {
 			user, agent := net.Pipe()
 			read := make(chan string)
 			go func() {
-				file, _, err := Accept(agent)
+				file, _, err := Accept(agent, "id")
 				var data []byte
 				if err == nil {
 					data, err = io.ReadAll(file)
@@ -33,7 +33,7 @@ func TestUpload(t *testing.T) {
 				}
 				read <- string(data)
 			}()
-			err := Send(user, strings.NewReader("disk"), c.size)
+			err := Send(user, "id", strings.NewReader("disk"), c.size)
 			user.Close()
 			if got := <-read; got != c.read || (err == nil) != (c.sender == "") || err != nil && !strings.Contains(err.Error(), c.sender) {
 				t.Errorf("the agent has read %q, and the user has got %v", got, err)

@@ -33,7 +33,7 @@ type Message struct {
 	Ready bool `json:"ready,omitempty"`
 	// Archive names the claim of the following Data, in an export of several claims.
 	Archive string `json:"archive,omitempty"`
-	// Moment answers [Capture].
+	// Moment answers [Capture], [Suspend] and [Upload].
 	Moment *Moment `json:"moment,omitempty"`
 	// Data is a part of an archive. It is valid until the next message is read.
 	Data []byte `json:"-"`

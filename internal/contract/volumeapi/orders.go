@@ -31,6 +31,11 @@ const (
 	// Duplicate copies the Pairs of an order on the client. All copies appear, or none, also after a crash. With
 	// Overwrite, they replace volumes. Otherwise, their names must be free.
 	Duplicate Action = "duplicate"
+	// Suspend saves the memory of the VM of an allocation, and Upload takes its disk from the command. Both answer with
+	// a [Moment] when only the last step is left, and then expect Done. A suspend ends with its pod. If the connection
+	// ends first, the agent undoes them.
+	Suspend Action = "suspend"
+	Upload  Action = "upload"
 	// Keep and Drop end a move on a client, and Drop deletes the volume. They do nothing unless the volume has the mark
 	// of that move. So they can be repeated, and can be late.
 	Keep Action = "keep"
@@ -63,9 +68,12 @@ type Order struct {
 	Capacity int64 `json:"capacity,omitempty"`
 	// With has the further volumes for Capture.
 	With []string `json:"with,omitempty"`
-	// Pairs is for Duplicate. If that has an ID in Once, the agent refuses to do it a second time.
+	// Pairs is for Duplicate.
 	Pairs []Pair `json:"pairs,omitempty"`
-	Once  string `json:"once,omitempty"`
+	// Once is the ID of the user's order. The agent does no second Duplicate with it, and takes no upload for another.
+	Once string `json:"once,omitempty"`
+	// Allocation is for Suspend and Upload.
+	Allocation string `json:"allocation,omitempty"`
 	// Moment is the ID of the [Moment] from which Send or Duplicate takes the files that its VM writes.
 	Moment string `json:"moment,omitempty"`
 	// Label is for SetLabel.
@@ -78,7 +86,7 @@ type Order struct {
 	// Otherwise, the volume must not exist.
 	Import    bool `json:"import,omitempty"`
 	Overwrite bool `json:"overwrite,omitempty"`
-	// Reserve is what Receive and Capture must leave free on the disk.
+	// Reserve is what Receive, Capture and Suspend must leave free on the disk.
 	Reserve agentapi.Amount `json:"reserve,omitzero"`
 }
 

@@ -19,30 +19,17 @@ var errBroken = errors.New("the guest cannot go on")
 
 // Suspend saves the memory and ends qemu, unless the guest ends by itself. It needs the rank [machine.Suspend].
 func (m *Memory) Suspend(root *vmspec.Root) error {
-	var unflushed error
-	phase, err := m.awaitPhase()
-	switch phase {
-	case machine.DiskFull:
-		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
-	case machine.Running:
-		unflushed = m.guest.Flush()
-		phase, err = m.awaitPhase()
-	}
+	phase, unflushed, err := m.flush(m.guest.Flush)
 	if err != nil {
 		return err
 	}
-	exit, err := safefile.Stat(m.dir.Path(vmspec.Exit))
-	hasCommand := err == nil
 	switch {
 	case phase == machine.Waiting: // the guest has not run, so a saved memory stays valid
-	case hasCommand && exit.Size() > 0, phase == machine.Ended: // the guest ends by itself
+	case m.commandHasEnded(), phase == machine.Ended: // the guest ends by itself
 		return nil
 	default:
-		if unflushed != nil {
-			m.events.Warn(reasonFailedFlush, "Cannot sync the guest's file systems. Its latest writes are lost if the VM "+
-				"cannot resume: %.200s", unflushed)
-		}
-		if err := m.save(root); errors.Is(err, errBroken) {
+		m.warnUnflushed(unflushed)
+		if err := m.save(root, nil); errors.Is(err, errBroken) {
 			return m.machine.EndBroken()
 		} else if err != nil {
 			return m.giveUpSave(err)
@@ -50,7 +37,7 @@ func (m *Memory) Suspend(root *vmspec.Root) error {
 		m.events.Note(reasonSuspended, "Saved the VM's memory in claim %s", root.Claim)
 	}
 	code := 0
-	if hasCommand {
+	if _, err := safefile.Stat(m.dir.Path(vmspec.Exit)); err == nil { // the container has a command
 		code = suspendedCode
 	}
 	if err := m.qemu.Exit(m.machine.Context(), code); err != nil && !monitor.Disconnected(err) {
@@ -58,6 +45,30 @@ func (m *Memory) Suspend(root *vmspec.Root) error {
 	}
 	<-m.machine.Context().Done() // no other operation may follow
 	return nil
+}
+
+// flush makes a running guest write its cache. It returns the phase after that, and why the guest has not.
+func (m *Memory) flush(inGuest func() error) (phase machine.Phase, unflushed, err error) {
+	switch phase, err = m.awaitPhase(); phase {
+	case machine.DiskFull:
+		unflushed = errors.New("the VM is paused, because the storage of a disk is full")
+	case machine.Running:
+		unflushed = inGuest()
+		phase, err = m.awaitPhase()
+	}
+	return phase, unflushed, err
+}
+
+func (m *Memory) warnUnflushed(cause error) {
+	if cause != nil {
+		m.events.Warn(reasonFailedFlush, "Cannot sync the guest's file systems. Its latest writes are lost if the VM "+
+			"cannot resume: %.200s", cause)
+	}
+}
+
+func (m *Memory) commandHasEnded() bool {
+	exit, err := safefile.Stat(m.dir.Path(vmspec.Exit))
+	return err == nil && exit.Size() > 0
 }
 
 // awaitPhase asks until qemu answers or ends, because nobody repeats a suspend. After a stall, the queue of qemu's
@@ -70,8 +81,9 @@ func (m *Memory) awaitPhase() (machine.Phase, error) {
 	}
 }
 
-// save stops the guest and saves its memory. It repeats an interrupted save.
-func (m *Memory) save(root *vmspec.Root) error {
+// save stops the guest and saves its memory. It repeats an interrupted save. spare is written first, so that its space
+// is free again after a failure.
+func (m *Memory) save(root *vmspec.Root, spare []byte) error {
 	if err := m.machine.StopForSave(); err != nil { // also flushes the disks
 		return err
 	}
@@ -83,7 +95,7 @@ func (m *Memory) save(root *vmspec.Root) error {
 	} else if phase == machine.Broken { // a stop leaves that as it is
 		return errBroken
 	}
-	if err := safefile.Write(m.dir.Path(diskfile.UnfinishedFile), nil); err != nil {
+	if err := safefile.Write(m.dir.Path(diskfile.UnfinishedFile), spare); err != nil {
 		return err
 	}
 	// The second stop flushes the snapshot. qemu then writes nothing more, so the fingerprint stays valid.
