@@ -205,6 +205,10 @@ test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with
 test-cloud-init: programs ## Run a stock Debian in pods: cloud-init, exec, cp and suspend (as root, not in CI)
 	$(call e2e,$@) -v
 
+.PHONY: test-vm-verbs
+test-vm-verbs: programs ## Compare random verbs of kubectl nomad vm on running guests with a model (as root, not in CI)
+	$(call e2e,$@) -v
+
 .PHONY: test-vm-pods
 test-vm-pods: programs bin/runsc ## Test pods in their own VMs, and the faults of both kinds of kernels (as root, not in CI)
 	$(call e2e,$@) -vm-pods -parallel 2 -timeout 60m
