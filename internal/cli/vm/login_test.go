@@ -101,3 +101,14 @@ func TestProxyLineForWindows(t *testing.T) {
 		}
 	}
 }
+
+func FuzzGuestAccounts(f *testing.F) {
+	f.Add("account debian\nkey " + annKey.line() + "\naccount -oProxyCommand=a\nkey " + annKey.line())
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, a := range parseGuest(text).accounts {
+			if configWord(a.Name) != a.Name || a.Name[0] == '-' {
+				t.Errorf("the account %q is not safe in ssh_config", a.Name)
+			}
+		}
+	})
+}
