@@ -1,8 +1,11 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,5 +42,19 @@ func TestErrorsOfSlips(t *testing.T) {
 		if err == nil || !strings.Contains(strings.ReplaceAll(err.Error(), disk, "DISK"), want) {
 			t.Errorf("%s: got the error %v, want %q", line, err, want)
 		}
+	}
+}
+
+func TestInterruptedBundleLeavesNoFile(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	file := filepath.Join(t.TempDir(), "a.zip")
+	kubeconfig := writeFile(t, "kubeconfig", `{current-context: c, contexts: [{name: c, context: {cluster: c}}],
+ clusters: [{name: c, cluster: {server: "`+server.URL+`"}}]}`)
+	err := cmdtree.Execute(ctx, newRootCommand(), []string{"bundle", file, "--kubeconfig", kubeconfig})
+	if _, left := os.Stat(file); err == nil || left == nil {
+		t.Errorf("got the error %v, and the file exists: %t", err, left == nil)
 	}
 }

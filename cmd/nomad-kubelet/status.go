@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -153,7 +154,11 @@ func newBundleCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return errors.Join(k.Bundle(cmd.Context(), f), f.Close())
+			err = errors.Join(k.Bundle(cmd.Context(), f), f.Close())
+			if cause := context.Cause(cmd.Context()); cause != nil { // the archive would have only errors from then on
+				return errors.Join(cause, os.Remove(args[0]))
+			}
+			return err
 		},
 	}
 	selectionFlags(cmd, &s, false)
