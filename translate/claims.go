@@ -251,7 +251,7 @@ func (b *builder) vmClaimPlace(v *volume) (p claimPlace, ok bool) {
 			ClaimName(b.pod, v.Volume), volumesize.Parameter)
 		return p, false
 	}
-	if p.sizeMB = toMB(c.Volume.Capacity[corev1.ResourceStorage]); p.sizeMB == 0 {
+	if p.sizeMB = diskMB(c.Volume.Capacity[corev1.ResourceStorage]); p.sizeMB == 0 {
 		b.reject(v.field, "the PersistentVolume has no capacity: set it to the size of the VM's disk")
 		return p, false
 	}

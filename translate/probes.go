@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 )
 
 // ProbeState has the results of a container's probes since its last start.
@@ -25,9 +27,8 @@ func probesNetwork(driver string) bool { return driver == DriverDocker || driver
 
 // vmReadyCommands maps each value of [AnnotationVMReady] to the command for the VM's startup probe.
 var vmReadyCommands = map[string][]string{
-	"agent": {"true"},
-	// Exit code 2 means success with warnings (cloud-init, doc/rtd/explanation/return_codes.rst).
-	"cloud-init": {"sh", "-c", "cloud-init status --wait; code=$?; [ $code -eq 0 ] || [ $code -eq 2 ]"},
+	"agent":      {"true"},
+	"cloud-init": vmboot.CloudInitProbe,
 }
 
 // WithVMStartupProbe returns a copy of c with the startup probe that [AnnotationVMReady] requests. The probe retries

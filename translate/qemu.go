@@ -11,23 +11,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/names"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
-// vmOverheadMB is the memory that is reserved for qemu in addition to the guest's, in MiB. Nomad makes an argument of
-// qemu from the sum, so it belongs to the definition of a machine.
-const vmOverheadMB = 128
-
-// The minimum and maximum memory of a guest, in MiB.
-const (
-	// Linux needs more than 16 MiB to boot (arch/x86/Kconfig, PHYSICAL_START).
-	vmLeastMB = 17
-	// Nomad's qemu driver allows at most 4000000 MiB for the whole task (drivers/qemu/driver.go, StartTask).
-	vmMostMB = 4000000 - vmOverheadMB
-)
+const vmOverheadMB, vmLeastMB, vmMostMB = vmlimits.OverheadMB, vmlimits.LeastMemoryMB, vmlimits.MostMemoryMB
 
 const vmBalloon = "virtio-balloon-pci,id=balloon"
 
@@ -45,6 +36,8 @@ func (b *builder) vmGuestMemory(c *container) int {
 	case guest < vmLeastMB:
 		b.reject(field, "%dMi, the virtual node's defaultMemoryMB, is too little for a VM to boot: request at least %dMi",
 			guest, vmLeastMB)
+	case guest < vmlimits.LeastUEFIMemoryMB && b.pod.Annotations[AnnotationVMFirmware] == vmboot.UEFI:
+		b.reject(field, "%dMi is too little for UEFI: request at least %dMi", guest, vmlimits.LeastUEFIMemoryMB)
 	case guest > vmMostMB:
 		b.reject(field, "%dMi is more than Nomad's qemu driver supports: request at most %dMi", guest, vmMostMB)
 	case !asked && c.Resources.Limits.Memory().IsZero():

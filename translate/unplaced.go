@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podmount"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmpod"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -52,6 +53,9 @@ func UnplacedReason(m *api.AllocationMetric) string {
 		}
 		if strings.Contains(k, vmdefinition.MachineMeta) {
 			what += " (they lack the settings for this version of the machine: run nomad-kubelet client-setup there)"
+		}
+		if strings.Contains(k, vmdefinition.UEFI.Meta()) {
+			what += " (" + vmboot.LacksUEFI + ")"
 		}
 		if strings.Contains(k, podns.UsersMeta) {
 			what += " (hostUsers: false needs runc 1.2 and Linux 6.3: kubectl nomad status --all has the cause)"

@@ -6,8 +6,10 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -62,10 +64,21 @@ func (b *builder) vmVolumeArgs() []string {
 func (b *builder) vmRootSize(c *container) int64 {
 	for _, list := range []corev1.ResourceList{c.Resources.Limits, c.Resources.Requests} {
 		if q, ok := list[corev1.ResourceEphemeralStorage]; ok && !q.IsZero() {
-			return toMB(q)
+			if err := volumesize.Check(q); err != nil {
+				b.reject(c.path+".resources", "ephemeral-storage, the size of the root disk, %v", err)
+			}
+			return diskMB(q)
 		}
 	}
 	return 0
+}
+
+// diskMB returns the size of a disk in MiB. Other provisioners give a volume any capacity, such as 8Ei for "no limit".
+func diskMB(q resource.Quantity) int64 {
+	if volumesize.Check(q) != nil {
+		return volumesize.Largest / mebi
+	}
+	return toMB(q)
 }
 
 // vmPath reports whether a VM may use the given file on the Nomad client. If not, it rejects the field.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -81,7 +82,10 @@ func (b *builder) vmEmptyDir(v *volume) {
 	e := v.EmptyDir
 	var limit int64
 	if e.SizeLimit != nil {
-		limit = toMB(*e.SizeLimit)
+		if err := volumesize.Check(*e.SizeLimit); err != nil {
+			b.reject(v.field+".emptyDir.sizeLimit", "%v", err)
+		}
+		limit = diskMB(*e.SizeLimit)
 	}
 	switch e.Medium {
 	case corev1.StorageMediumMemory:

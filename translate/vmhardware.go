@@ -6,6 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -76,17 +80,28 @@ func (b *builder) vmCDs(c *container) (files []string) {
 // vmFirmware returns qemu's options for UEFI. Without variables, such as boot entries, the VM can boot only from the
 // default path \EFI\BOOT or from a kernel file.
 func (b *builder) vmFirmware() (args []string) {
+	const codeDrive, varsDrive = "if=pflash,unit=0,format=raw,readonly=on,file=", "if=pflash,unit=1,format=raw,file="
 	code, hasCode := b.pod.Annotations[AnnotationVMFirmware]
-	if hasCode && b.vmPath(vmField(AnnotationVMFirmware), code) {
-		args = []string{"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + path.Clean(code)}
+	switch {
+	case code == vmboot.UEFI:
+		b.machine.Machine.UEFI = true
+		b.constrain(api.Constraint{LTarget: "${meta." + vmdefinition.UEFI.Meta() + "}", Operand: "=", RTarget: "true"})
+		args = []string{"-drive", codeDrive + vmspec.FirmwareCode, "-drive", varsDrive + vmspec.FirmwareVars}
+	case !hasCode:
+	case !path.IsAbs(code):
+		b.reject(vmField(AnnotationVMFirmware), "%q is invalid: use %s, or an absolute path on the Nomad client", code, vmboot.UEFI)
+	case b.vmPath(vmField(AnnotationVMFirmware), code):
+		args = []string{"-drive", codeDrive + path.Clean(code)}
 	}
 	switch vars, hasVars := b.pod.Annotations[AnnotationVMFirmwareVars]; {
 	case !hasVars:
+	case code == vmboot.UEFI:
+		b.reject(vmField(AnnotationVMFirmwareVars), "the firmware %s has its own variables: remove this annotation", code)
 	case !hasCode:
 		b.reject(vmField(AnnotationVMFirmwareVars), "requires annotation %s", AnnotationVMFirmware)
 	case b.vmPath(vmField(AnnotationVMFirmwareVars), vars):
 		b.machine.Machine.FirmwareVars = path.Clean(vars)
-		args = append(args, "-drive", "if=pflash,unit=1,format=raw,file="+vmspec.FirmwareVars)
+		args = append(args, "-drive", varsDrive+vmspec.FirmwareVars)
 	}
 	return args
 }

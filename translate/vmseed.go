@@ -34,8 +34,8 @@ const (
 	AnnotationVMInitrd = annotationVM + "initrd"
 	// AnnotationVMCmdline is the kernel's command line.
 	AnnotationVMCmdline = annotationVM + "cmdline"
-	// AnnotationVMFirmware is a file on the Nomad client with the UEFI firmware (OVMF). By default, the VM boots with
-	// BIOS.
+	// AnnotationVMFirmware is "uefi" for the UEFI firmware (OVMF) of the Nomad client, or a file there with another one.
+	// By default, the VM boots with BIOS.
 	AnnotationVMFirmware = annotationVM + "firmware"
 	// AnnotationVMReady defines when a VM counts as started. The value "agent" waits for the guest agent. The value
 	// "cloud-init" waits until cloud-init has finished.

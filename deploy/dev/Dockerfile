@@ -33,7 +33,7 @@ RUN set -e; \
     export DEBIAN_FRONTEND=noninteractive; \
     apt-get update -q; \
     apt-get install -q -y --no-install-recommends busybox-static ca-certificates containernetworking-plugins \
-        docker.io dosfstools iproute2 iptables mtools netbase nftables procps qemu-system-x86 qemu-utils swtpm; \
+        docker.io dosfstools iproute2 iptables mtools netbase nftables ovmf procps qemu-system-x86 qemu-utils swtpm; \
     command -v docker || apt-get install -q -y --no-install-recommends docker-cli; \
     [ "$(uname -m)" != x86_64 ] || sh guest-packages.sh; \
     apt-get clean; rm -rf /var/lib/apt/lists/*

@@ -131,6 +131,7 @@ spec:
         {"allow-change.nomad-kubelet.io/": {"advised":["Lease's annotations"],"bare":["Lease's annotations"],"key":["allow-change.nomad-kubelet.io/ID"],"right":["Lease's annotations"]},
         "host-volume.nomad-kubelet.io/": {"advised":["Pod's nodeSelector"],"bare":[],"key":["host-volume.nomad-kubelet.io/NAME"],"right":["Node's labels","Pod's nodeSelector"]},
         "meta.nomad-kubelet.io/": {"advised":["Pod's nodeSelector"],"bare":[],"key":["meta.nomad-kubelet.io/KEY"],"right":["Node's labels","Pod's nodeSelector"]},
+        "nomad-kubelet.io/Booted": {"advised":[],"bare":[],"key":["nomad-kubelet.io/Booted"],"right":["Pod's conditions"]},
         "nomad-kubelet.io/ClientsReady": {"advised":[],"bare":[],"key":["nomad-kubelet.io/ClientsReady"],"right":["Node's conditions"]},
         "nomad-kubelet.io/Eligible": {"advised":[],"bare":[],"key":["nomad-kubelet.io/Eligible"],"right":["Node's conditions"]},
         "nomad-kubelet.io/NomadReachable": {"advised":[],"bare":[],"key":["nomad-kubelet.io/NomadReachable"],"right":["Node's conditions"]},

@@ -36,9 +36,9 @@ scripts:
   preremove: ../../../deploy/packages/remove.sh
 overrides:
   rpm:
-    suggests: [qemu-img] # converts the disks of other hypervisors
+    suggests: [qemu-img, edk2-ovmf] # for the disks of other hypervisors, and for UEFI
   deb:
-    suggests: [qemu-utils]
+    suggests: [qemu-utils, ovmf]
     scripts:
       postinstall: ../../../deploy/packages/setup.sh
 

@@ -13,8 +13,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/lancard"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nomadconfig"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/podsandbox"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/uefi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/vmabilities"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmdefinition"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podfiles"
 )
 
@@ -24,7 +26,7 @@ const networkPatience = 10 * time.Second
 // serveReadiness handles [readiness.Path].
 func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	now := readiness.Report{Runtimes: a.allowedRuntimes()} // only a restart of Nomad changes them, and ends the stream
-	now.VMAbilities = vmabilities.Find(r.Context(), a.Allocations, podfiles.Persistent(a.Allocations, ""))
+	abilities := vmabilities.Find(r.Context(), a.Allocations, podfiles.Persistent(a.Allocations, ""))
 	notAllowed, virtiofsd := now.Runtimes.VMPod, virtiofsdCheck{docker: a.Docker}
 	var sent *readiness.Report
 	var worked time.Time
@@ -43,6 +45,9 @@ func (a *Agent) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		now.Namespaces, now.Users, now.KVM = verdict.Problem, verdict.Users, kvmstate.Now()
 		now.Devices = slices.DeleteFunc(slices.Clone(r.URL.Query()[readiness.DeviceParam]),
 			func(device string) bool { return !lancard.Usable(device) })
+		if now.VMAbilities = abilities; len(uefi.System.Find()) > 0 { // its package needs no restart of the agent
+			now.VMAbilities = append(slices.Clip(abilities), vmdefinition.UEFI)
+		}
 		now.Runtimes.VMPod = cmp.Or(notAllowed, virtiofsd.problem(r.Context()))
 		if reflect.DeepEqual(&now, sent) {
 			continue

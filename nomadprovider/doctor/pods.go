@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 )
 
 // pods lists the pods that wait for a virtual node or for Nomad, and those that do not work on their node.
@@ -26,7 +27,7 @@ func (d *Doctor) pods(ctx context.Context, r *report.Report) {
 	case err != nil:
 		r.Add(report.Check{Where: atKubernetes, What: what, Result: report.Unknown, Found: err.Error(), Remedy: installChart})
 	case len(problems) == 0:
-		r.OK(atKubernetes, what, "none waits, has a memory cap, or is behind a Service that cannot reach it")
+		r.OK(atKubernetes, what, "none waits, fails to boot, has a memory cap, or is behind a Service that cannot reach it")
 	default:
 		r.Add(problems.checks()...)
 	}
@@ -59,9 +60,6 @@ func (d *Doctor) findPodProblems(ctx context.Context) (podProblems, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !cilium && !slices.ContainsFunc(nodes, func(n podfit.Node) bool { return capped[n.Name] || n.LacksServices() }) {
-		options.FieldSelector += ",status.phase!=Running"
-	}
 	found, events := podProblems{}, &podEvents{kube: d.Kube, deadline: time.Now().Add(3 * callTimeout)}
 	list := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 		return d.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, o)
@@ -75,6 +73,7 @@ func (d *Doctor) findPodProblems(ctx context.Context) (podProblems, error) {
 			found.addRefused(pod)
 		case i >= 0:
 			found.addPending(ctx, pod, events)
+			found.addBoot(pod)
 			found.addBound(pod, nodes[i], capped[nodes[i].Name], services[pod.Namespace])
 			if cilium {
 				return found.addPeer(ctx, pod, nodes[i], policies)
@@ -84,6 +83,12 @@ func (d *Doctor) findPodProblems(ctx context.Context) (podProblems, error) {
 		}
 		return nil
 	})
+}
+
+func (p podProblems) addBoot(pod *corev1.Pod) {
+	if c := vmboot.In(&pod.Status); c.Status == corev1.ConditionFalse && pod.DeletionTimestamp == nil {
+		p.add(pod, "VMs whose boot has failed", c.Reason+": "+c.Message, "see docs/vms/command.md#my-vm-does-not-boot")
+	}
 }
 
 func (p podProblems) addBound(pod *corev1.Pod, n podfit.Node, capped bool, services []*corev1.Service) {

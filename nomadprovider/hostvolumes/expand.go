@@ -73,16 +73,22 @@ func expand(ctx context.Context, o Options, claim *corev1.PersistentVolumeClaim)
 	if err != nil || !o.manages(pv) || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
 		return err
 	}
+	warn := func(err error) {
+		if o.Recorder != nil && o.owns(pv) {
+			o.Recorder.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", err.Error())
+		}
+	}
 	want := *claim.Spec.Resources.Requests.Storage()
-	if want.Cmp(*pv.Spec.Capacity.Storage()) < 0 {
+	if want.Cmp(*pv.Spec.Capacity.Storage()) <= 0 {
 		want = *pv.Spec.Capacity.Storage()
+	} else if _, err := volumesize.For(want); err != nil {
+		warn(err)
+		return nil // only a lower request helps
 	}
 	var mounted bool
 	if volumesize.Enforced(&pv.Spec) > 0 {
 		if want, mounted, err = grow(ctx, o, pv, want); err != nil {
-			if o.Recorder != nil && o.owns(pv) {
-				o.Recorder.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", err.Error())
-			}
+			warn(err)
 			return err
 		}
 	}

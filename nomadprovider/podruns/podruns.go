@@ -18,6 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -93,6 +94,8 @@ type Run struct {
 	UserNetwork bool `json:"userNetwork,omitempty"`
 	// EarlierMachine is true if a VM does not start, because its root disk needs a job with version 2 of the machine.
 	EarlierMachine bool `json:"earlierMachine,omitempty"`
+	// Boot is how far the guest of a running VM has come.
+	Boot vmboot.State `json:"boot,omitempty"`
 }
 
 // End describes one exit of a container.

@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/guestconn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/guest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/guestapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -46,9 +47,16 @@ func (v *VM) Probe(ctx context.Context, argv []string, out io.Writer) (code int,
 			return exitCodeOf(ctx, 0, err, out)
 		}
 	}
+	cloudInit := &cloudInitOutput{Writer: out}
+	if slices.Equal(argv, vmboot.CloudInitProbe) {
+		out = cloudInit
+	}
 	code, err = v.exec(ctx, guest.Process{
 		Argv: argv, Streams: guestconn.Streams{Out: out, Err: out}, HangUp: int(syscall.SIGKILL),
 	})
+	if err == nil && out == io.Writer(cloudInit) {
+		v.boot.probed(code, cloudInit)
+	}
 	if _, refused := errors.AsType[guestconn.Refusal](err); refused {
 		return 0, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/qemuargs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
@@ -80,4 +81,20 @@ func TestDisksWithoutControlSocket(t *testing.T) {
 	if lacks := v.Lacks(v.data, 2*mebibyte); lacks != machine.ErrNoControl.Error() || err != machine.ErrNoControl {
 		t.Errorf("the guest lacks %q, and a copy gets %v", lacks, err)
 	}
+}
+
+// No size that a claim can have keeps a VM from its next start.
+func TestGrowthBeyondLimits(t *testing.T) {
+	const tooLargeMB, largestMB = 1500 << 20, volumesize.Largest / mebibyte
+	v := runDiskVM(t, 1, 1)
+	v.sizes(tooLargeMB, 1)
+	v.awaitSizes(largestMB, 1)
+	waitUntil(t, "the claim waits for nothing", func() bool { return v.Lacks(v.claim, tooLargeMB*mebibyte) == "" })
+	// An earlier release has grown it further.
+	succeed(t, v.ask(func(ctx context.Context, q monitor.Monitor) error { return q.Resize(ctx, "root", tooLargeMB*mebibyte) }))
+	v.suspendNow()
+	succeed(t, os.Remove(v.path(diskfile.SavedFile)))
+	v = newDiskVM(t, v.claim, v.data, largestMB, largestMB) // ext4 has no such files
+	v.manage()
+	v.awaitGuest()
 }

@@ -28,7 +28,9 @@ type consoleLog struct {
 	source string // the path of Nomad's files without their number
 	state  string // the path of the file that stores the position
 	begin  func() (log string, err error)
-	at     position
+	// heard, if set, gets the output as it is copied.
+	heard func([]byte)
+	at    position
 }
 
 // A position describes how much console output was copied from Nomad's log files to the container log.
@@ -283,7 +285,9 @@ func (l *consoleLog) copyFile(limit int64) (found bool, err error) {
 		if err != nil || n == 0 {
 			return true, err
 		}
-		n, err = appendLog(l.target(), buf[:n])
+		if n, err = appendLog(l.target(), buf[:n]); l.heard != nil && l.at.Earlier == "" {
+			l.heard(buf[:n])
+		}
 		if l.at.Offset += int64(n); err != nil {
 			return true, err
 		}

@@ -62,7 +62,7 @@ func fit(m vmspec.Machine, qemu *qemuproc.Process) vmspec.Machine {
 	if !qemu.TPM {
 		m.TPMUser = 0
 	}
-	m.Screen = qemu.Screen
+	m.Screen, m.UEFI = qemu.Screen, qemu.Uses(vmspec.FirmwareCode)
 	return m
 }
 

@@ -49,7 +49,13 @@ func (v *VM) takeOver(p *process) {
 	v.process.Store(p)
 	defer v.process.Store(nil)
 	v.starts.announce()
-	running.Go(func() { p.guest.Connect(v.Changed) }) // an update of the files may be waiting
+	v.boot.use(&p.Monitor)
+	running.Go(func() {
+		p.guest.Connect(func() {
+			v.boot.loaded()
+			v.Changed() // an update of the files may be waiting
+		})
+	})
 	running.Go(p.supervisor.run)
 	running.Go(func() {
 		// The pause also hides the errors of a qemu that is about to exit.
@@ -59,6 +65,7 @@ func (v *VM) takeOver(p *process) {
 			}
 		}
 		close(p.started)
+		running.Go((&bootWatch{Machine: p.Machine, signs: &v.boot, record: &v.record}).run)
 		running.Go(p.disks.Tend)
 		running.Go(p.RaiseBacklogs)
 		p.KeepRunning()
@@ -118,7 +125,9 @@ func (v *VM) startGuest(p *process, root *vmspec.Root) error {
 		v.events.Warn(reasonImageIgnored, "The root disk in claim %s was made from image %.200q, and is kept. "+
 			"To start from image %q, use a new claim", root.Claim, image, root.Image)
 	}
-	p.disks.GrowRoot(root.SizeMB)
+	if p.disks.GrowRoot(root.SizeMB); resumed {
+		v.boot.set(bootFacts{missed: true})
+	}
 	if err := p.Continue(); err != nil {
 		return err
 	}

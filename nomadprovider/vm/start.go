@@ -163,6 +163,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 		v.startLog()
 		reportUserData(v.files(), v.events)
 	}
+	v.boot.begin(started, run.Boot)
 	if !started && qemu.Machine.KVM {
 		done, begin := kvmstate.Starting(), time.Now()
 		defer func() {
@@ -207,6 +208,7 @@ func (v *VM) run(ctx context.Context, id string) error {
 				"security boundary: kubectl nomad status has the cause")
 		}
 		run.Start(id, restarts, time.Now())
+		run.Boot = firstBootState(qemu)
 		if err := v.record.Dir.Write(v.record.Name, run); err != nil {
 			return err
 		}

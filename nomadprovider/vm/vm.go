@@ -46,6 +46,7 @@ type VM struct {
 	command commandState
 	limits  machine.Limits
 	tpm     tpm
+	boot    bootSigns
 
 	// claimSizes maps the path of a mounted claim's disk to the claim's capacity in bytes.
 	claimSizes sync.Map
@@ -85,8 +86,10 @@ func newVM(dir, memory string, record Record, log hclog.Logger) *VM {
 		ended:   make(chan struct{}, 1), events: record.Event,
 		limits: machine.Limits{Dir: diskfile.Dir(dir), Cgroup: record.Cgroup, Log: log},
 		tpm:    tpm{diskfile.Dir(dir), record.Event, log},
+		boot:   bootSigns{changed: make(chan struct{}, 1)},
 	}
 	v.Trials.vm = v
+	v.console.heard = v.boot.hear
 	return v
 }
 

@@ -8,6 +8,8 @@ type Machine struct {
 	Root *Root `json:"root,omitempty"`
 	// FirmwareVars is the file on the client from which the UEFI variables are copied for the first boot.
 	FirmwareVars string `json:"firmwareVars,omitempty"`
+	// UEFI is true if the VM has the firmware of the client's distribution, and variables from its template.
+	UEFI bool `json:"uefi,omitempty"`
 	// TPMUser is the user ID for swtpm, or 0 if the VM has no TPM.
 	TPMUser uint32 `json:"tpmUser,omitempty"`
 	// Screen is true if port-forward reaches the socket [Screen] at [ScreenPort].
@@ -72,6 +74,8 @@ const ScreenPort = 5900
 const (
 	// Jail is the root directory of qemu while the guest runs.
 	Jail = "local/.k8s/jail"
+	// FirmwareCode is a link to the firmware of a VM with [Machine.UEFI].
+	FirmwareCode = "local/uefi-code.fd"
 	// State is the directory of the following files. For a VM with a [Root], it is a link to the volume.
 	State = "local/state"
 	// RootDisk is the disk of a [Root]: one qcow2 file without a backing file.

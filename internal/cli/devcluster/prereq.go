@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/uefi"
 )
 
 // Prerequisite is something that must be installed on the machine.
@@ -82,7 +83,9 @@ func Prerequisites(ctx context.Context, opts Options, install bool, out io.Write
 	}
 	list := prerequisites(ctx, opts)
 	if install && opts.VMImage {
-		list = append(list, Program("qemu-img", "qemu-utils")) // only some images need it, so a cluster starts without it
+		// Only some images need these, so a cluster starts without them.
+		list = append(list, Program("qemu-img", "qemu-utils"),
+			Prerequisite{"UEFI firmware", "ovmf", func() bool { return len(uefi.System.Find()) > 0 }})
 	}
 	if err := Require(ctx, list, install, out); err != nil || !install || opts.NoDocker || opts.NoNomad {
 		return err

@@ -121,9 +121,12 @@ func FuzzDisk(f *testing.F) {
 			t.Fatalf("%s: read %d bytes, and got %v", format, file.bytes, err)
 		}
 		// This runs in the agent, without a limit of its own.
-		heap.AtMost(t, 128<<20, func() { OtherArch(file) })
+		heap.AtMost(t, 128<<20, func() { OtherArch(file); BootOf(file) })
 		if file.bytes > 128<<20 {
 			t.Fatalf("read %d bytes", file.bytes)
+		}
+		if !format.Packed() {
+			Peek(bytes.NewReader(data), size)
 		}
 		raw := data[:min(len(data), 64*Sector)]
 		got := make([]byte, len(raw))

@@ -80,23 +80,39 @@ func (h *header) vhd(offset int64) Format {
 	return vhdDamaged
 }
 
-// vhdx follows the region table and the metadata table to the file's parameters (qemu, block/vhdx.h).
+// The GUIDs of two regions of a VHDX file, and of two items of its metadata (qemu, block/vhdx.h).
+const (
+	vhdxBlocks     = "\x66\x77\xc2\x2d\x23\xf6\x00\x42\x9d\x64\x11\x5e\x9b\xfd\x4a\x08"
+	vhdxMetadata   = "\x06\xa2\x7c\x8b\x90\x47\x9a\x4b\xb8\xfe\x57\x5f\x05\x0f\x88\x6e"
+	vhdxParameters = "\x37\x67\xa1\xca\x36\xfa\x43\x4d\xb3\xb6\x33\xf0\xaa\x44\xe7\x6b"
+	vhdxSize       = "\x24\x42\xa5\x2f\x1b\xcd\x76\x48\xb2\x11\x5d\xbe\xd8\x3b\xf4\xb8"
+)
+
 func (h *header) vhdx() Format {
-	const (
-		regionTable, tableSize, entrySize = 192 << 10, 64 << 10, 32
-		metadataGUID                      = "\x06\xa2\x7c\x8b\x90\x47\x9a\x4b\xb8\xfe\x57\x5f\x05\x0f\x88\x6e"
-		parametersGUID                    = "\x37\x67\xa1\xca\x36\xfa\x43\x4d\xb3\xb6\x33\xf0\xaa\x44\xe7\x6b"
-		hasParent                         = 2
-	)
-	// An entry of either table has a GUID, and then an offset.
-	find := func(table int64, guid string) []byte {
-		_, rest, _ := bytes.Cut(h.read(table, tableSize), []byte(guid))
-		return append(rest, make([]byte, entrySize)...)
-	}
-	metadata := int64(binary.LittleEndian.Uint64(find(regionTable, metadataGUID)) % (1 << 62))
-	item := int64(binary.LittleEndian.Uint32(find(metadata, parametersGUID)))
-	if item > 0 && h.read(metadata+item+4, 1)[0]&hasParent != 0 {
+	const hasParent = 2
+	if item := h.vhdxItem(vhdxParameters); item > 0 && h.read(item+4, 1)[0]&hasParent != 0 {
 		return vhdxDelta
 	}
 	return ""
+}
+
+// vhdxEntry returns what follows a GUID in a table: an offset.
+func (h *header) vhdxEntry(table int64, guid string) []byte {
+	const tableSize, entrySize = 64 << 10, 32
+	_, rest, _ := bytes.Cut(h.read(table, tableSize), []byte(guid))
+	return append(rest, make([]byte, entrySize)...)
+}
+
+func (h *header) vhdxRegion(guid string) int64 {
+	const regionTable = 192 << 10
+	return h.offset(binary.LittleEndian.Uint64(h.vhdxEntry(regionTable, guid)))
+}
+
+// vhdxItem returns the offset of an item of the metadata, or 0.
+func (h *header) vhdxItem(guid string) int64 {
+	metadata := h.vhdxRegion(vhdxMetadata)
+	if item := int64(binary.LittleEndian.Uint32(h.vhdxEntry(metadata, guid))); item > 0 {
+		return metadata + item
+	}
+	return 0
 }

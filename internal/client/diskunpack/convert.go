@@ -92,7 +92,7 @@ func (c Conversion) check(report []byte) error {
 	case info.Size > mostSize:
 		return errMostSize
 	case c.Disk > 0 && info.Size > int64(c.Disk):
-		return c.Disk.exceeded()
+		return c.Disk.lacks(info.Size)
 	}
 	return nil
 }

@@ -13,13 +13,15 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskformat"
 )
 
 const (
 	// defaultSize is the most that an image may have when it is unpacked, if nothing else gives the size of its disk.
 	defaultSize = 64 << 30
 	// mostSize is the limit for any disk.
-	mostSize = 2 << 40
+	mostSize = diskformat.MostUnpacked
 	// cpuTime is the limit of each process.
 	cpuTime = time.Hour
 	// niceness lets the agent's probes and streams go first.
@@ -58,7 +60,13 @@ func (d DiskSize) exceeded() error {
 		return errMostSize
 	}
 	return fmt.Errorf("has more than the disk's %d MiB when it is unpacked: "+
-		"increase ephemeral-storage, or the size of the root volume", d>>20)
+		"increase ephemeral-storage, or the size of the root volume (--disk)", d>>20)
+}
+
+// lacks is [DiskSize.exceeded] for an image whose size is known.
+func (d DiskSize) lacks(size int64) error {
+	return fmt.Errorf("has more than the disk's %d MiB when it is unpacked: increase ephemeral-storage, "+
+		"or the size of the root volume, to %[2]dGi (--disk %[2]dGi)", d>>20, (size+1<<30-1)>>30)
 }
 
 var errMostSize = fmt.Errorf("has more than the limit of %d TiB when it is unpacked: publish it as qcow2", mostSize>>40)

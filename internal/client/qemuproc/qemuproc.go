@@ -30,6 +30,8 @@ type Process struct {
 	TPM, Screen bool
 	// Control is true if qemu has the socket [vmspec.Control].
 	Control bool
+	// Kernel is true if qemu loads the system itself, and UEFI if the firmware is not the BIOS.
+	Kernel, UEFI bool
 	// Emulated is true if the arguments ask for emulation.
 	Emulated bool
 	// Machine has no memory if the arguments name it in another way than a job does.
@@ -120,12 +122,15 @@ func Parse(args []string) *Process {
 			}
 		case "-chardev":
 			p.Control = p.Control || properties(args[i+1])["path"] == vmspec.Control
+		case "-kernel":
+			p.Kernel = true
 		case "-tpmdev":
 			p.TPM = true
 		case "-vnc":
 			p.Screen = true
 		case "-drive":
 			d := properties(args[i+1])
+			p.UEFI = p.UEFI || d["if"] == "pflash"
 			p.Drives = append(p.Drives, Drive{
 				ID: d["id"], File: cmp.Or(d["file.filename"], d["file"]), ReadOnly: d["readonly"] == "on",
 				Raw: cmp.Or(d["driver"], d["format"]) == "raw", Claim: d["driver"] == "raw",

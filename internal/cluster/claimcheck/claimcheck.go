@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -39,6 +40,9 @@ func Provisionable(claim *corev1.PersistentVolumeClaimSpec) error {
 	case slices.Contains(claim.AccessModes, corev1.ReadWriteMany):
 		return fmt.Errorf("access mode %s is not supported, because a volume is on one Nomad client: "+
 			"use ReadWriteOnce, with which any number of pods of the virtual node can use it", corev1.ReadWriteMany)
+	case claim.DataSource != nil: // a copy has the size of its source, which can be from before the limit
+		return nil
 	}
-	return nil
+	_, err := volumesize.For(*claim.Resources.Requests.Storage())
+	return err
 }

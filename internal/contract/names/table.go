@@ -68,7 +68,7 @@ var Table = []Section{
 		{"vm-pci-devices", ofPod, "PCI addresses on the client, with commas between them", "VMs"},
 		{"vm-cds", ofPod, "on each line, a file on the client, or a URL and an optional checksum", "installers"},
 		{"vm-screen", ofPod, "`true` serves VNC at port 5900, for `kubectl port-forward`", "installers"},
-		{"vm-firmware", ofPod, "a file on the client with UEFI firmware. The default is BIOS", "installers"},
+		{"vm-firmware", ofPod, "`uefi`, or a client's file with UEFI firmware. The default is BIOS", "installers"},
 		{"vm-firmware-vars", ofPod, "a file on the client with the first UEFI variables", "installers"},
 		{"vm-tpm", ofPod, "`true` adds a TPM 2", "installers"},
 		{"vm-disk-bus", ofPod, "`virtio` or `sata`, for the root disk", "installers"},
@@ -129,6 +129,7 @@ var Table = []Section{
 	{Rows: []Row{
 		{"Placed", on(Place{Kind: "Pod", Field: "conditions"}),
 			"`False` while no client can run it", "troubleshooting"},
+		{"Booted", on(Place{Kind: "Pod", Field: "conditions"}), "`False` if a VM's boot has failed", "guest"},
 		{"Withdrawn", on(Place{Kind: "Pod", Field: "conditions"}), "why its job is being replaced", "placement"},
 		{"NomadReachable", on(Place{Kind: "Node", Field: "conditions"}),
 			"`False` while Nomad is unreachable", "troubleshooting"},

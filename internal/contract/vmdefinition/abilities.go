@@ -1,10 +1,13 @@
 package vmdefinition
 
-// An Ability of a client makes its VMs faster, from [Third] on. The guest does not see it, and a saved memory does not
-// rely on it. qemu fails if it is asked for one that the client lacks, so the agent reports them.
+// An Ability is what only some clients have for VMs. qemu fails if it is asked for one that the client lacks, so the
+// agent reports them.
 type Ability string
 
-// The abilities.
+// UEFI is the firmware of the client's distribution. A VM that asks for it runs only on such a client.
+const UEFI Ability = "uefi"
+
+// These make VMs faster, from [Third] on. The guest does not see them, and a saved memory does not rely on them.
 const (
 	VhostNet Ability = "vhost_net"
 	// The file systems of the allocations and of the local volumes have O_DIRECT.
@@ -13,7 +16,7 @@ const (
 )
 
 // Abilities lists all of them.
-var Abilities = []Ability{VhostNet, DirectAllocations, DirectVolumes}
+var Abilities = []Ability{VhostNet, DirectAllocations, DirectVolumes, UEFI}
 
 // Direct ends the value of -drive for a disk with direct I/O. Its base image stays in the page cache, which all VMs of
 // that image share.

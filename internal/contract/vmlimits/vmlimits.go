@@ -6,6 +6,20 @@ package vmlimits
 
 import "github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 
+// OverheadMB is the memory that is reserved for qemu in addition to the guest's, in MiB. Nomad makes an argument of qemu
+// from the sum, so it belongs to the definition of a machine.
+const OverheadMB = 128
+
+// The minimum and maximum memory of a guest, in MiB.
+const (
+	// Linux needs more than 16 MiB to boot (arch/x86/Kconfig, PHYSICAL_START).
+	LeastMemoryMB = 17
+	// With less, OVMF hangs without a word.
+	LeastUEFIMemoryMB = 64
+	// Nomad's qemu driver allows at most 4000000 MiB for the whole task (drivers/qemu/driver.go, StartTask).
+	MostMemoryMB = 4000000 - OverheadMB
+)
+
 // Limits is what only the pod and its virtual node tell. It travels with the pod's files, because a job never changes.
 // The memory limit is not set: it follows from the [Machine].
 type Limits struct {

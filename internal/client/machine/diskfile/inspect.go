@@ -13,6 +13,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskformat"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 )
 
 // Inspect returns an image's format and its size in bytes. It rejects images that refer to other files: qemu runs as
@@ -31,6 +32,10 @@ func Inspect(path string) (format string, size uint64, err error) {
 
 // InspectFile is [Inspect] for a file that is open at its beginning.
 func InspectFile(f *os.File) (format string, size uint64, err error) {
+	return inspect(f, volumesize.Largest)
+}
+
+func inspect(f *os.File, largest uint64) (format string, size uint64, err error) {
 	info, err := f.Stat()
 	switch {
 	case err != nil:
@@ -57,8 +62,8 @@ func InspectFile(f *os.File) (format string, size uint64, err error) {
 		return "", 0, errors.New("is encrypted: decrypt the qcow2 disk with qemu-img convert")
 	case h.Size == 0:
 		return "", 0, errors.New("is empty")
-	case h.Size > maxSize:
-		return "", 0, fmt.Errorf("exceeds the limit of %d TiB", maxSize>>40)
+	case h.Size > largest:
+		return "", 0, fmt.Errorf("exceeds the limit of %d TiB", largest>>40)
 	}
 	return "qcow2", h.Size, nil
 }
@@ -96,7 +101,7 @@ func CheckQcow2(path string) error {
 func Qcow2Size(path string) (size uint64, err error) {
 	err = safefile.With(path, os.O_RDONLY, func(f *os.File) (err error) {
 		var format string
-		if format, size, err = InspectFile(f); err == nil && format != "qcow2" {
+		if format, size, err = inspect(f, maxSize); err == nil && format != "qcow2" {
 			err = errors.New("is not in qcow2 format: convert it with qemu-img convert")
 		}
 		if err != nil {

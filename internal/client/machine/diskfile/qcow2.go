@@ -26,8 +26,9 @@ const (
 	qcowDataFile = 1 << 2
 	// maxVersion is the highest qcow2 version that an image may have.
 	maxVersion = 3
-	// maxSize is the size of the largest disk.
-	maxSize = 1 << 50
+	// maxSize is the largest disk with such clusters that qemu opens (QCOW_MAX_L1_SIZE). No disk is made or grown beyond
+	// volumesize.Largest, but earlier releases let qemu grow one up to here.
+	maxSize = 1 << 51
 )
 
 type qcowHeader struct {
@@ -88,7 +89,7 @@ func Overlay(size uint64, backing, format string) ([]byte, error) {
 	//   - 2: the refcount block, which marks the clusters that are in use
 	//   - from 3: the empty L1 table, an index of the disk's data with 8 bytes per entry
 	used := 3 + clusters(l1*8, ClusterSize)
-	// We write only one qcow2 refcount block. One block is enough for a disk of maxSize bytes (1 PiB).
+	// We write only one qcow2 refcount block. One block is enough for a disk of maxSize bytes (2 PiB).
 	if size == 0 || size > maxSize {
 		return nil, fmt.Errorf("invalid disk size of %d bytes: it must be between 1 byte and %d TiB",
 			size, uint64(maxSize)>>40)

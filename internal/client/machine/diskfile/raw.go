@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/qemuproc"
@@ -28,18 +29,25 @@ func MakeRaw(e agentapi.Entry) error {
 	switch {
 	case err == nil:
 		if HasGrown(e, info) {
-			return safefile.Truncate(e.Disk, e.SizeMB*mebibyte)
+			err = safefile.Truncate(e.Disk, e.SizeMB*mebibyte)
 		}
-		return nil
+		if errors.Is(err, syscall.EFBIG) { // the VM starts with the disk that it has, and reports that this does not grow
+			return nil
+		}
+		return err
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	case e.ReadOnly:
 		return fmt.Errorf("the volume has no %s, and it cannot be created because the volume is read-only",
 			filepath.Base(e.Disk))
 	}
-	return safefile.WithEntry(e.Disk, func(d *safedir.Dir, name string) error {
+	err = safefile.WithEntry(e.Disk, func(d *safedir.Dir, name string) error {
 		return d.Create(name, func(f *os.File) error { return f.Truncate(e.SizeMB * mebibyte) })
 	})
+	if errors.Is(err, syscall.EFBIG) {
+		return fmt.Errorf("the volume's file system cannot have a file of %d MiB: use a smaller claim", e.SizeMB)
+	}
+	return err
 }
 
 // AlignDirect rounds up the size of each claim's disk that qemu would refuse to write with direct I/O, such as an

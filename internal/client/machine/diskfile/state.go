@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/safedir"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/uefi"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmupload"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
@@ -41,7 +42,11 @@ func (dir Dir) FillState(ctx context.Context, m vmspec.Machine) error {
 			return fmt.Errorf("root disk in claim %s: %w", m.Root.Claim, err)
 		}
 	}
-	if m.FirmwareVars != "" {
+	if m.UEFI {
+		if err := dir.linkUEFI(uefi.System.Find()); err != nil {
+			return fmt.Errorf("UEFI firmware: %w", err)
+		}
+	} else if m.FirmwareVars != "" {
 		if err := dir.makeFirmwareVars(m.FirmwareVars); err != nil {
 			return fmt.Errorf("UEFI variables: %w", err)
 		}
@@ -140,8 +145,8 @@ func (dir Dir) copyRoot(ctx context.Context, root *vmspec.Root, disk string) err
 		return fmt.Errorf("image %s: %w", root.Image, err)
 	}
 	if need := DivideUp(size, mebibyte); need > uint64(root.SizeMB) {
-		return fmt.Errorf("image %s has %d MiB, but the claim only %d MiB: raise the claim's resources.requests.storage",
-			root.Image, need, root.SizeMB)
+		return fmt.Errorf("image %s has %d MiB, but the claim only %d MiB: raise the claim's resources.requests.storage "+
+			"(--disk %dGi)", root.Image, need, root.SizeMB, DivideUp(need, 1<<10))
 	}
 	from, err := os.Open(base)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/diskfile"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/monitor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/machine/safefile"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/vmspec"
 )
 
@@ -45,7 +46,7 @@ func (w *Disks) growthOf(d Disk) growth {
 // growDisks needs [Disks.operate].
 func (w *Disks) growDisks(ctx context.Context) (all error) {
 	for _, d := range w.all() {
-		g, want := w.growthOf(d), w.wantedSize(d)
+		g, want := w.growthOf(d), min(w.wantedSize(d), volumesize.Largest)
 		if g.size > 0 && g.size >= want && g.failures == 0 {
 			continue
 		}
@@ -141,7 +142,7 @@ func (w *Disks) Lacks(volume string, capacity int64) string {
 			g.size = w.wantedSize(d)
 		}
 		switch {
-		case d.volume != volume || g.size/mebibyte >= capacity/mebibyte:
+		case d.volume != volume || g.size/mebibyte >= min(capacity, volumesize.Largest)/mebibyte:
 		case g.problem != "":
 			return g.problem
 		default:
@@ -182,6 +183,7 @@ func ReportNoGrowth(dir diskfile.Dir, events machine.Events, file string) error 
 
 // GrowRoot grows the root disk of a guest that waits. The guest starts in any case.
 func (w *Disks) GrowRoot(sizeMB int64) {
+	sizeMB = min(sizeMB, volumesize.Largest/mebibyte) // an earlier nomad-kubelet asks for any size
 	size, err := diskfile.Qcow2Size(w.machine.Dir.Path(vmspec.RootDisk))
 	if err == nil && int64(size) < sizeMB*mebibyte {
 		err = w.machine.Monitor.Patient().Resize(w.machine.Context(), vmspec.RootDrive, sizeMB*mebibyte)

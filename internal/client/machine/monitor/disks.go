@@ -40,6 +40,20 @@ func (m Monitor) Drives(ctx context.Context) (drives []Drive, err error) {
 	return drives, err
 }
 
+// BytesRead returns how much the guest has read from all drives.
+func (m Monitor) BytesRead(ctx context.Context) (sum int64, err error) {
+	var drives []struct {
+		Stats struct {
+			Read int64 `json:"rd_bytes"`
+		}
+	}
+	err = m.Run(ctx, "query-blockstats", nil, &drives)
+	for _, d := range drives {
+		sum += d.Stats.Read
+	}
+	return sum, err
+}
+
 // SizeOf returns the capacity of a drive, as the guest sees it.
 func (m Monitor) SizeOf(ctx context.Context, drive string) (int64, error) {
 	drives, err := m.Drives(ctx)

@@ -68,7 +68,8 @@ func (w *Writer) RecordApproximations(pod *corev1.Pod, id string, notes []transl
 // recordContainerEvents records events for the changes in the container statuses. The event reasons are the kubelet's
 // (pkg/kubelet/events/event.go).
 func (w *Writer) recordContainerEvents(pod *corev1.Pod, status *corev1.PodStatus) {
-	for _, e := range append(containerEvents(&pod.Status, status), resizeEvents(&pod.Status, status)...) {
+	old := &pod.Status
+	for _, e := range slices.Concat(containerEvents(old, status), resizeEvents(old, status), bootEvents(old, status)) {
 		w.Recorder.Event(pod, e.kind, e.reason, pass.Truncate(e.message, 900))
 	}
 }

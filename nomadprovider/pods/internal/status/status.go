@@ -66,6 +66,7 @@ func (w *Writer) Latest(uid types.UID) *corev1.PodStatus { return w.statuses.Get
 func (w *Writer) Patch(ctx context.Context, p *pass.Pass, status corev1.PodStatus) error {
 	pod := p.Pod
 	status = p.WithoutOldWithdrawal(status)
+	status.Conditions = withBoot(p, &status)
 	w.dropNewFields(&status)
 	lan := lanAnnotation(p)
 	if lan == nil && equality.Semantic.DeepEqual(pod.Status, status) {
