@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 )
 
 // A waiter polls, and shows the events of objects meanwhile.
@@ -28,6 +29,8 @@ type waiter struct {
 	events  []corev1.Event
 	said    map[string]bool
 	warning string
+	// pod is the latest one that is followed. A failed wait shows its console.
+	pod *corev1.Pod
 }
 
 func (s *session) waitFor(goal string) *waiter {
@@ -36,6 +39,9 @@ func (s *session) waitFor(goal string) *waiter {
 
 // follow shows the later events of an object. With past, it also shows those that it has already.
 func (w *waiter) follow(ctx context.Context, object metav1.Object, past bool) {
+	if pod, ok := object.(*corev1.Pod); ok {
+		w.pod = pod
+	}
 	if slices.Contains(w.objects, object.GetUID()) {
 		return
 	}
@@ -75,6 +81,7 @@ func (w *waiter) showEvents(ctx context.Context) {
 			case e.Reason == "Started":
 				w.warning = ""
 			case w.said[e.Message]:
+			case vmboot.ConditionFor(vmboot.State(e.Reason), false).Type != "": // the pod's status has it, if it still holds
 			case warning:
 				w.said[e.Message], w.warning = true, e.Message
 				w.show.note("Warning: %s", e.Message)
@@ -95,12 +102,16 @@ func (w *waiter) event(reasons ...string) error {
 }
 
 // until polls. It outlasts a restart of the API server.
-func (w *waiter) until(ctx context.Context, done func() (bool, error)) error {
-	defer w.show.clear()
+func (w *waiter) until(ctx context.Context, done func() (bool, error)) (failed error) {
+	defer func() {
+		if w.show.clear(); failed != nil {
+			w.showLastWords(ctx)
+		}
+	}()
 	for begin, looked := time.Now(), time.Now(); ; {
 		ok, err := done()
-		if failed, final := errors.AsType[failure](err); final {
-			return failed.error
+		if f, final := errors.AsType[failure](err); final {
+			return f.error
 		} else if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 			return err
 		} else if err != nil && ctx.Err() == nil {
@@ -179,7 +190,9 @@ func (st *start) untilPod(ctx context.Context, holds func(*corev1.Pod) (bool, er
 		st.follow(ctx, pod, true)
 		st.followClaims(ctx, pod)
 		if reason, message := failureOf(pod); reason != "" {
-			return false, fail(fmt.Errorf("VM %s does not start (%s): %s", st.vm.name, reason, message))
+			return false, fail(st.explain(reason, message))
+		} else if pod.Spec.NodeName == "" && lacksUEFI(st.warning) { // its claim gets no volume
+			return false, fail(st.explain(reasonNoUEFI, noUEFI))
 		} else if pod.Status.Phase == corev1.PodSucceeded {
 			return false, fail(fmt.Errorf("VM %s has ended", st.vm.name))
 		}
@@ -188,10 +201,21 @@ func (st *start) untilPod(ctx context.Context, holds func(*corev1.Pod) (bool, er
 	})
 }
 
+func (st *start) explain(reason, message string) error {
+	if reason == string(vmboot.CloudInitFailed) {
+		return fmt.Errorf("cloud-init has failed in VM %s (%s). The guest runs: to look into it, run %s",
+			st.vm.name, reason, st.hint("exec", st.vm.name))
+	}
+	return fmt.Errorf("VM %s does not start (%s): %s", st.vm.name, reason, message)
+}
+
 // followClaims shows why a new claim gets no volume. The events of the pod only say that it has none.
 func (st *start) followClaims(ctx context.Context, pod *corev1.Pod) {
 	for i, d := range st.vm.disks {
-		if d.claim != nil || pod.Spec.NodeName != "" {
+		if pod.Spec.NodeName != "" {
+			continue
+		} else if d.claim != nil {
+			st.follow(ctx, d.claim, false)
 			continue
 		}
 		claim, err := st.kube.CoreV1().PersistentVolumeClaims(st.namespace).Get(ctx, d.claimName, metav1.GetOptions{})
@@ -206,9 +230,6 @@ func (st *start) untilReady(ctx context.Context) error {
 	return st.untilPod(ctx, func(pod *corev1.Pod) (bool, error) { return isReady(pod), nil })
 }
 
-// terminalCodes matches the colours of a boot.
-var terminalCodes = regexp.MustCompile("\x1b(\\[[0-9;?]*[A-Za-z]|c)|\r")
-
 // showBoot shows the last line of the console.
 func (st *start) showBoot(ctx context.Context, pod *corev1.Pod) {
 	if pod.Status.Phase != corev1.PodRunning || time.Since(st.console) < time.Second {
@@ -219,10 +240,8 @@ func (st *start) showBoot(ctx context.Context, pod *corev1.Pod) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	const shortest = 12 // a prompt says nothing
-	text, _ := st.kube.CoreV1().Pods(pod.Namespace).
-		GetLogs(pod.Name, &corev1.PodLogOptions{TailLines: new(int64(1)), LimitBytes: new(int64(400))}).Do(ctx).Raw()
-	if line := strings.TrimSpace(terminalCodes.ReplaceAllString(string(text), "")); len(line) >= shortest && line[0] != '{' {
-		st.show.state(line)
+	if lines := st.consoleOf(ctx, pod, 1); len(lines) > 0 && len(lines[0]) >= shortest {
+		st.show.state(strings.TrimSpace(lines[0]))
 	}
 	st.console = time.Now()
 }

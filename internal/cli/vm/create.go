@@ -18,7 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmupload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 )
 
 // create has the flags of that verb.
@@ -29,6 +29,8 @@ type create struct {
 	dryRun string
 	output format
 	wait   bool
+	// diskGiven is false if the size of the disk is a default.
+	diskGiven bool
 }
 
 func createCommand(f *flags) *cobra.Command {
@@ -47,6 +49,7 @@ func createCommand(f *flags) *cobra.Command {
 	c.bind(flags, " (default 1)", " (default 1Gi)", " (default 10Gi, or what --disk-file needs)")
 	flags.StringVar(&c.keyFile, "ssh-key", "", "file with public keys, or none (default: yours in ~/.ssh or in ssh-agent)")
 	flags.StringVar(&c.userDataFile, "user-data", "", "file with user-data for cloud-init, or - for standard input")
+	flags.BoolVar(&c.uefi, "uefi", false, "boot with UEFI instead of a BIOS")
 	flags.BoolVar(&c.screen, "screen", false, "give the VM a screen, for vm vnc")
 	flags.BoolVar(&c.keepAddress, "keep-address", false, "keep the VM's address in the pod network through stops and moves")
 	flags.StringVar(&c.lan, "lan", "", "name of a LAN of the site, in which the VM gets a card")
@@ -82,6 +85,9 @@ func (c *create) run(ctx context.Context, s *session, args []string) error {
 	}
 	set, secret := c.statefulSet(), secretFor(c.name, c.userData)
 	if c.dryRun == "client" {
+		if err := file.checkFirmware(&set.Spec.Template); err != nil { // the user may add a firmware to the manifest
+			s.show.note("Warning: %v", err)
+		}
 		return c.print(s, set, secret)
 	}
 	all, err := s.inventory(ctx, s.namespace)
@@ -89,9 +95,15 @@ func (c *create) run(ctx context.Context, s *session, args []string) error {
 		return err
 	}
 	m := awaitingUpload(all, set)
-	if m != nil {
-		s.show.note("VM %s exists, and has not started. It keeps its settings, and gets the file if it has no disk yet.", c.name)
-	} else if err := c.check(ctx, s, all, set, secret); err != nil {
+	repeated := again{c, s, m}
+	if m == nil {
+		if err = file.checkFirmware(&set.Spec.Template); err == nil {
+			err = c.check(ctx, s, all, set, secret)
+		}
+	} else if err = repeated.check(ctx, set); err == nil {
+		err = file.checkFirmware(&m.template)
+	}
+	if err != nil {
 		return err
 	}
 	if c.dryRun == "server" {
@@ -102,10 +114,15 @@ func (c *create) run(ctx context.Context, s *session, args []string) error {
 			return err
 		}
 		s.show.note("Created StatefulSet %s.", c.name)
+	} else {
+		s.show.note("VM %s exists, and has not started. It gets the file if it has no disk yet.", c.name)
 	}
 	st := s.beginStart(ctx, m, nil)
 	clear(st.seen) // all its events are news
-	if file != nil {
+	if repeated.vm != nil {
+		err = repeated.grow(ctx, st)
+	}
+	if file != nil && err == nil {
 		if err = file.upload(ctx, st); err != nil && ctx.Err() != nil {
 			err = fmt.Errorf("%w\nto upload the file, run the same command again", err)
 		}
@@ -134,6 +151,8 @@ func (c *create) complete(ctx context.Context, s *session) (file *diskFile, err 
 		return nil, fmt.Errorf("--dry-run: %q is invalid: use client or server", c.dryRun)
 	case c.output != "" && c.dryRun == "":
 		return nil, errors.New("--output needs --dry-run")
+	case c.uefi && !c.memory.IsZero() && c.memory.Value() < vmlimits.LeastUEFIMemoryMB*mebibyte:
+		return nil, fmt.Errorf("--memory: UEFI needs at least %dMi", vmlimits.LeastUEFIMemoryMB)
 	case c.mac != "" && c.lan == "":
 		return nil, errors.New("--mac needs --lan")
 	case c.mac != "":
@@ -148,7 +167,7 @@ func (c *create) complete(ctx context.Context, s *session) (file *diskFile, err 
 	if err = cmp.Or(err, c.readUserData(s.in)); err != nil {
 		return nil, err
 	}
-	if c.diskFile == "" {
+	if c.diskGiven = !c.disk.IsZero(); c.diskFile == "" {
 		list, err := s.images(ctx, c.site)
 		if err == nil {
 			c.image, err = s.resolve(list, c.imageName)
@@ -158,10 +177,11 @@ func (c *create) complete(ctx context.Context, s *session) (file *diskFile, err 
 		}
 	} else if file, err = openDisk(c.diskFile); err != nil {
 		return nil, fmt.Errorf("--disk-file: %w", err)
-	} else if c.image.Image = file.image(); !c.disk.IsZero() && c.disk.Value() < file.capacity {
-		return nil, errors.Join(fmt.Errorf("--disk: the disk in %s needs %s", c.diskFile, wholeGi(file.capacity)), file.Close())
-	} else if c.disk.IsZero() && file.capacity > 10<<30 {
-		c.disk.Quantity = *wholeGi(file.capacity)
+	} else if c.image.Image = file.image(); c.diskGiven && c.disk.Value() < file.inside.Size {
+		return nil, errors.Join(fmt.Errorf("--disk: the disk in %s needs %s: use --disk %[2]s or more",
+			c.diskFile, wholeGi(file.inside.Size)), file.Close())
+	} else if !c.diskGiven && file.inside.Size > 10<<30 {
+		c.disk.Quantity = *wholeGi(file.inside.Size)
 	}
 	for q, usual := range map[*quantity]string{&c.cpus: "1", &c.memory: "1Gi", &c.disk: "10Gi"} {
 		if q.IsZero() {
@@ -172,21 +192,7 @@ func (c *create) complete(ctx context.Context, s *session) (file *diskFile, err 
 	return file, nil
 }
 
-func wholeGi(bytes int64) *resource.Quantity {
-	return resource.NewQuantity((bytes+1<<30-1)&^(1<<30-1), resource.BinarySI)
-}
-
-// awaitingUpload returns the VM of an interrupted command with the same file, or nil.
-func awaitingUpload(all inventory, set *appsv1.StatefulSet) *machine {
-	image := set.Spec.Template.Spec.Containers[0].Image
-	for _, m := range all.machines() {
-		if m.name == set.Name && m.set != nil && m.on() && vmupload.Is(image) && m.container().Image == image &&
-			(m.pod == nil || m.pod.Status.Phase == corev1.PodPending) {
-			return m
-		}
-	}
-	return nil
-}
+func wholeGi(bytes int64) *resource.Quantity { return roundUp(bytes, 1<<30) }
 
 func (c *create) check(ctx context.Context, s *session, all inventory, set *appsv1.StatefulSet, secret *corev1.Secret) error {
 	claim := set.Spec.VolumeClaimTemplates[0].DeepCopy()
@@ -196,8 +202,9 @@ func (c *create) check(ctx context.Context, s *session, all inventory, set *apps
 		return fmt.Errorf("--storage-class: %w: use one from kubectl get storageclasses", err)
 	}
 	for _, m := range all.machines() {
-		if other := vmlan.MACOf(m.template.Annotations, ""); c.mac != "" && other.String() == c.mac {
-			return fmt.Errorf("--mac: VM %s has %s already: use another one", m.name, c.mac)
+		other := m.template.Annotations
+		if c.mac != "" && other[vmlan.Name] == c.lan && vmlan.MACOf(other, "").String() == c.mac {
+			return fmt.Errorf("--mac: VM %s has %s in LAN %s already: use another one", m.name, c.mac, c.lan)
 		}
 	}
 	return s.tryNew(ctx, all, set, secret, claim)

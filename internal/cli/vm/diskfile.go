@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -9,15 +8,19 @@ import (
 	"os"
 	"path/filepath"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/diskformat"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmupload"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumesize"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // A diskFile is a disk on the user's machine.
 type diskFile struct {
 	*os.File
-	// capacity is 0 if only unpacking would tell.
-	size, capacity int64
+	size   int64
+	inside diskformat.Summary
 }
 
 // openDisk refuses what the agent would refuse after the upload, as far as the header tells.
@@ -48,18 +51,29 @@ func (d *diskFile) inspect() (err error) {
 	case format == diskformat.Raw && (d.size == 0 || d.size%diskformat.Sector != 0):
 		return errors.New("is not a disk image in a known format")
 	}
-	var head [diskformat.Sector]byte
-	_, _ = d.ReadAt(head[:], 0) // a short file has zeroes, and the agent refuses it
-	stated := map[diskformat.Format]uint64{
-		diskformat.Raw: uint64(d.size), diskformat.FixedVHD: uint64(d.size) - diskformat.Sector,
-		diskformat.Qcow2: binary.BigEndian.Uint64(head[24:]), diskformat.VHD: binary.BigEndian.Uint64(head[48:]),
-		diskformat.VMDK: binary.LittleEndian.Uint64(head[12:]) * diskformat.Sector,
-		diskformat.VDI:  binary.LittleEndian.Uint64(head[368:]),
-	}[format]
-	if d.capacity = int64(min(stated, 1<<60)); format == diskformat.Qcow2 && binary.BigEndian.Uint64(head[8:]) != 0 {
+	var backing [8]byte
+	_, _ = d.ReadAt(backing[:], 8) // a short file has zeroes, and the agent refuses it
+	switch d.inside = diskformat.Peek(d, d.size); {
+	case format == diskformat.Qcow2 && backing != [8]byte{}:
 		return errors.New("is a qcow2 disk that consists of more than one file: " + diskformat.ConvertIt)
+	case d.inside.Size > volumesize.Largest:
+		return fmt.Errorf("has a disk of %s: shrink it to %s", wholeGi(d.inside.Size), wholeGi(volumesize.Largest))
+	case d.inside.Size > diskformat.MostUnpacked && format.Foreign() && format != diskformat.FixedVHD:
+		return fmt.Errorf("is %s of more than %s: %s", format, wholeGi(diskformat.MostUnpacked), diskformat.ConvertIt)
 	}
 	return diskformat.CheckWhole(d, d.size, format)
+}
+
+// checkFirmware refuses a disk that cannot boot with the firmware of a VM. d may be nil.
+func (d *diskFile) checkFirmware(t *corev1.PodTemplateSpec) error {
+	switch uefi := t.Annotations[translate.AnnotationVMFirmware] != ""; {
+	case d == nil || t.Annotations[translate.AnnotationVMKernel] != "":
+	case d.inside.Boot == diskformat.BootOnlyUEFI && !uefi:
+		return fmt.Errorf("--disk-file: %s has an EFI system partition, but no boot loader for a BIOS: add --uefi", d.Name())
+	case d.inside.Boot == diskformat.BootOnlyBIOS && uefi:
+		return fmt.Errorf("--uefi: %s has a boot loader for a BIOS, but no EFI system partition: remove --uefi", d.Name())
+	}
+	return nil
 }
 
 func (d *diskFile) image() string { return vmupload.Scheme + url.PathEscape(filepath.Base(d.Name())) }

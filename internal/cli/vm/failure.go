@@ -8,9 +8,16 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
+// isReady also waits for the firmware, unlike the condition Ready of a pod without probes.
 func isReady(pod *corev1.Pod) bool {
+	if boot := vmboot.In(&pod.Status); boot.Type != "" && boot.Status != corev1.ConditionTrue {
+		return false
+	}
 	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 	})
@@ -31,7 +38,23 @@ func failureOf(pod *corev1.Pod) (reason, message string) {
 			return w.Reason, w.Message
 		}
 	}
+	for _, c := range pod.Status.Conditions {
+		switch {
+		case c.Status != corev1.ConditionFalse:
+		case c.Type == vmboot.Condition:
+			return c.Reason, c.Message
+		case c.Type == translate.ConditionPlaced && lacksUEFI(c.Message):
+			return reasonNoUEFI, noUEFI
+		}
+	}
 	return "", ""
+}
+
+const reasonNoUEFI, noUEFI = "NoUEFIFirmware", "no Nomad client can run it, because " + vmboot.LacksUEFI
+
+// lacksUEFI reports whether Nomad's reason for not placing a VM is the firmware, and no client that has it is just full.
+func lacksUEFI(unplaced string) bool {
+	return strings.Contains(unplaced, vmboot.LacksUEFI) && translate.UnplacedKind(unplaced) == "constraint"
 }
 
 func (m *machine) state() string {
@@ -51,6 +74,8 @@ func (m *machine) state() string {
 	}
 	if reason, _ := failureOf(m.pod); reason != "" {
 		return reason
+	} else if vmboot.In(&m.pod.Status).Status == corev1.ConditionUnknown {
+		return "Starting"
 	} else if s := m.pod.Status.ContainerStatuses; len(s) > 0 && ptr.Deref(s[0].Started, false) {
 		return "NotReady"
 	}

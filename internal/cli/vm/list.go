@@ -21,6 +21,7 @@ type listed struct {
 	Namespace  string      `json:"namespace"`
 	Name       string      `json:"name"`
 	State      string      `json:"state"`
+	Message    string      `json:"message,omitempty"`
 	CPUs       int64       `json:"cpus"`
 	Memory     string      `json:"memory,omitempty"`
 	Disk       string      `json:"disk,omitempty"`
@@ -66,7 +67,13 @@ func listCommand(f *flags) *cobra.Command {
 			s.show.note("No VMs found.")
 			return nil
 		}
-		return writeTable(s.out, rowsOf(items, everywhere))
+		err = writeTable(s.out, rowsOf(items, everywhere))
+		for _, l := range items {
+			if l.Message != "" {
+				s.show.note("VM %s: %s", l.Name, l.Message)
+			}
+		}
+		return err
 	})
 	cmd.Flags().VarP(&output, "output", "o", "json or yaml")
 	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "list the VMs of all namespaces")
@@ -109,6 +116,9 @@ func describe(m *machine) listed {
 	} else {
 		l.Pod, l.Address, resources = m.pod.Name, m.pod.Status.PodIP, m.pod.Spec.Containers[0].Resources
 		l.LANAddress, l.Client = m.pod.Annotations[vmlan.Address], m.pod.Annotations[translate.AnnotationClient]
+		if reason, message := failureOf(m.pod); reason == l.State {
+			l.Message = message
+		}
 		if m.set == nil {
 			l.Created = m.pod.CreationTimestamp
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmimages"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -21,13 +22,13 @@ import (
 type design struct {
 	name string
 	size
-	image               vmimages.Image
-	keys                string
-	userData            []byte
-	screen, keepAddress bool
-	lan, mac            string
-	site                site.Name
-	class               string
+	image                     vmimages.Image
+	keys                      string
+	userData                  []byte
+	screen, uefi, keepAddress bool
+	lan, mac                  string
+	site                      site.Name
+	class                     string
 }
 
 // userDataVolume is also the key in the Secret, and the end of its name.
@@ -43,6 +44,7 @@ func (d design) statefulSet() *appsv1.StatefulSet {
 		translate.AnnotationVMSSHKeys: d.keys, translate.AnnotationVMReady: d.image.Ready,
 		translate.AnnotationImageChecksum: d.image.Checksum, vmlan.Name: d.lan, vmlan.MAC: d.mac,
 		translate.AnnotationVMUserDataFrom: when(d.userData != nil, userDataVolume),
+		translate.AnnotationVMFirmware:     when(d.uefi, vmboot.UEFI),
 		translate.AnnotationVMScreen:       when(d.screen, "true"), vmaddress.Key: when(d.keepAddress, vmaddress.Keep),
 	} {
 		if value != "" {
