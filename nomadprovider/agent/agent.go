@@ -138,6 +138,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 	g.Go(func() error { return a.Serve(ctx, l) })
 	g.Go(func() error { a.prePulls.Run(ctx); return nil })
 	g.Go(func() error { return a.clean(ctx) })
+	g.Go(func() error { a.vms.images.Tidy(ctx, a.linkedImages); return nil })
 	g.Go(func() error {
 		a.runs.Images.Tidy(ctx, func(err error) { log.Warn("updating the record of pulled images failed", "error", err) })
 		return nil

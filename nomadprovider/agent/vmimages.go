@@ -63,7 +63,7 @@ func (a *Agent) linkImage(
 	if link = m.path(link); !exists(link) {
 		events := a.runs.pullEvents(log)
 		cache := a.vms.images.For(diskunpack.Request{Disk: diskSize(sizeMB), Events: events})
-		image, err := a.getImage(ctx, cache, i, events)
+		image, err := a.getImage(ctx, cache, i, isRoot, events)
 		if image != nil {
 			defer image.Close()
 		}
@@ -86,9 +86,10 @@ func (a *Agent) linkImage(
 
 func diskSize(mb int64) diskunpack.DiskSize { return diskunpack.DiskSize(min(mb, 1<<40) << 20) }
 
-// getImage returns an image from its kind of source.
+// getImage returns an image from its kind of source. Only a new root disk asks for the current one, because a resumed
+// guest must find the CD that it had.
 func (a *Agent) getImage(
-	ctx context.Context, cache *vmimage.Cache, i *agentapi.Image, events imagepull.Events,
+	ctx context.Context, cache *vmimage.Cache, i *agentapi.Image, isRoot bool, events imagepull.Events,
 ) (*os.File, error) {
 	if filepath.IsAbs(i.Source) {
 		return cache.Import(ctx, i.Source)
@@ -106,7 +107,7 @@ func (a *Agent) getImage(
 		defer a.prePulls.Need(imageapi.Source{Name: i.Source, Checksum: i.Checksum}.Key())()
 	}
 	return cache.Fetch(ctx, vmimage.URL{
-		Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, PrivateHosts: i.PrivateHosts,
+		Address: i.Source, Checksum: i.Checksum, Policy: i.Policy, Current: isRoot, PrivateHosts: i.PrivateHosts,
 	})
 }
 

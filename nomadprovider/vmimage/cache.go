@@ -71,13 +71,15 @@ type record struct {
 	Image    string `json:"image"`
 	ETag     string `json:"etag,omitempty"`
 	Modified string `json:"modified,omitempty"`
+	// Checked is when the server has last sent or confirmed the image. Earlier releases have not stored it.
+	Checked time.Time `json:"checked,omitzero"`
 }
 
 // get opens the cached image of a source, such as a URL. The image stays in the cache while the file is open. Calls for
 // the same source run one at a time, except for [job.yield].
 //
 // The callback `fetch` receives the record of the cached image, or nil if no image is cached. The callback must either
-// return the same pointer to keep the cached image, or store a new image and return a new record.
+// return the same pointer to change nothing, or a new record, whose image it has stored if that is another one.
 func (c *Cache) get(ctx context.Context, source string, fetch func(*job, *record) (*record, error)) (*os.File, error) {
 	id, own := hashOf(source), hashOf(source+"\x00"+tenant.Of(ctx))
 	unlockOwn, err := c.lockSource(ctx, own)
@@ -101,8 +103,8 @@ func (c *Cache) get(ctx context.Context, source string, fetch func(*job, *record
 		}
 	}
 	current, err := fetch(j, old)
-	if err == nil && current == old {
-		current, err = j.renew(ctx, image, old)
+	if err == nil && old != nil && current.Image == old.Image {
+		current, err = j.renew(ctx, image, current)
 	}
 	if err == nil && current != old {
 		image.Close()

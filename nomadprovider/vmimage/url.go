@@ -34,6 +34,9 @@ type URL struct {
 	// Policy is the container's imagePullPolicy. With Always, each fetch asks the server whether the image has changed,
 	// unless there is a checksum. With Never, only the cache is used.
 	Policy string
+	// Current is true for the image of a new disk. If it has no checksum, and the server was last asked more than
+	// [maxUnchecked] ago, IfNotPresent asks again. If that fails, it uses the cache.
+	Current bool
 	// PrivateHosts are the hosts that are allowed to have a private IP address. All other hosts need a public one.
 	PrivateHosts []string
 }
@@ -48,16 +51,31 @@ func (c *Cache) Fetch(ctx context.Context, u URL) (*os.File, error) {
 	// cached image without having access to its URL.
 	return c.get(ctx, "url\x00"+u.Address+"\x00"+u.Checksum, func(j *job, old *record) (*record, error) {
 		switch {
-		case old != nil && (u.Policy != PullAlways || u.Checksum != ""):
-			return old, nil
-		case u.Policy == PullNever:
+		case old == nil && u.Policy == PullNever:
 			return nil, errors.New("imagePullPolicy is Never, but the image is not in the client's cache")
+		case old == nil, u.Policy == PullAlways && u.Checksum == "":
+			return j.download(ctx, u, old)
+		case u.Current && u.Policy != PullNever && u.Checksum == "" && c.now().Sub(old.Checked).Abs() > maxUnchecked:
+			return j.update(ctx, u, old)
 		}
-		return j.download(ctx, u, old)
+		return old, nil
 	})
 }
 
+// update is like download, but keeps the old image if that fails.
+func (j *job) update(ctx context.Context, u URL, old *record) (*record, error) {
+	current, err := j.download(ctx, u, old)
+	if err == nil || ctx.Err() != nil {
+		return current, err
+	}
+	j.steps.begin(reasonFetching,
+		"Using the cached copy, which may be outdated, because updating the image failed: "+err.Error())
+	return old, nil
+}
+
 const (
+	// maxUnchecked is how long a server's answer counts for [URL.Current].
+	maxUnchecked = 24 * time.Hour
 	// responseTimeout applies separately to the dial, the TLS handshake and the wait for response headers.
 	responseTimeout = 30 * time.Second
 	// idleTimeout is how long a download waits for more data before it fails.
@@ -81,7 +99,9 @@ func (j *job) download(ctx context.Context, u URL, old *record) (*record, error)
 	}
 	defer resp.Body.Close()
 	if old != nil && resp.StatusCode == http.StatusNotModified {
-		return old, nil
+		confirmed := *old
+		confirmed.Checked = j.now()
+		return &confirmed, nil
 	}
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the server returned %s: correct the URL, or put the image there", resp.Status)
@@ -106,7 +126,9 @@ func (j *job) download(ctx context.Context, u URL, old *record) (*record, error)
 		}
 		return nil, err
 	}
-	return &record{Image: name, ETag: resp.Header.Get("ETag"), Modified: resp.Header.Get("Last-Modified")}, nil
+	return &record{
+		Image: name, ETag: resp.Header.Get("ETag"), Modified: resp.Header.Get("Last-Modified"), Checked: j.now(),
+	}, nil
 }
 
 type readerFunc func([]byte) (int, error)
