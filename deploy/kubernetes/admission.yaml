@@ -43,15 +43,18 @@ spec:
     - name: nomad-kubelet
       expression: request.userInfo.username == "system:serviceaccount:kube-system:nomad-kubelet"
   variables:
-    # The root volume of a VM can be on shared storage. Such a volume has no site.
+    # The root volume of a VM can be on shared storage. Such a volume has no site. It keeps an address and a MAC.
     - name: notesAddress
       expression: >-
         request.operation == "UPDATE" && object.spec == oldObject.spec &&
         !("nomad-kubelet.io/site" in object.metadata.?labels.orValue({})) &&
         object.metadata.?finalizers == oldObject.metadata.?finalizers &&
         object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
-        "nomad-kubelet.io/vm-address" in object.metadata.?labels.orValue({}) &&
-        [object, oldObject].all(v, v.metadata.?labels.orValue({}).all(k, k == "nomad-kubelet.io/vm-address" ||
+        ("nomad-kubelet.io/vm-address" in object.metadata.?labels.orValue({}) ||
+        !("nomad-kubelet.io/vm-address" in oldObject.metadata.?labels.orValue({})) &&
+        object.metadata.?annotations == oldObject.metadata.?annotations) &&
+        [object, oldObject].all(v, v.metadata.?labels.orValue({}).all(k,
+        k in ["nomad-kubelet.io/vm-address", "nomad-kubelet.io/vm-lan", "nomad-kubelet.io/vm-lan-mac"] ||
         object.metadata.?labels[?k] == oldObject.metadata.?labels[?k]) &&
         v.metadata.?annotations.orValue({}).all(k, k.startsWith("nomad-kubelet.io/vm-address-") ||
         object.metadata.?annotations[?k] == oldObject.metadata.?annotations[?k]))

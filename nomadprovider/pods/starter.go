@@ -24,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podaddress"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podmac"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/limits"
@@ -50,6 +51,7 @@ type starter struct {
 	queue     *queue
 	marks     *perpod.Map[pass.Marks]
 	claims    *podclaims.Keeper
+	macs      *podmac.Keeper
 	objects   *projection.Objects
 	writer    *projection.Writer
 	once      *podevents.Recorder
@@ -103,6 +105,9 @@ func (sr *starter) start(ctx context.Context, p *pass.Pass) (time.Duration, erro
 	if verdict.Wait {
 		message, retry := sr.claims.Wait(forClaims(p), verdict)
 		return retry, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, message)
+	}
+	if ready, err := sr.admitMAC(ctx, p); !ready {
+		return 0, err
 	}
 	if verdict.Other.UID != "" {
 		fleet.Pin(result.Job, verdict.Client)

@@ -16,8 +16,10 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podmac"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
@@ -105,6 +107,7 @@ func addSteps(c *Controller) {
 		fleet: c.Fleet, clock: c.Clock, recorder: c.Recorder, cluster: c.Cluster, ledger: c.Ledger, kube: c.Kube,
 		jobs: c.jobs, status: c.status, pods: c.pods, queue: c.queue, marks: c.marks, claims: c.claims,
 		objects: c.objects, writer: c.writer, once: c.once, deliverer: c.deliverer, placer: c.placer,
+		macs: podmac.New(c.Kube, c.Caches, cmp.Or(c.Config, &config.Config{}).Site, c.RequeueWaiting),
 	}
 	c.resizer = &resizer{
 		fleet: c.Fleet, cluster: c.Cluster, jobs: c.jobs, queue: c.queue, marks: c.marks, deliverer: c.deliverer,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/localpv"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -25,7 +26,7 @@ func (obj *object) setStorage(x any) (changed bool) {
 	if v != nil && obj.volume != nil {
 		changed = changed || !equality.Semantic.DeepEqual(v.Spec, obj.volume.Spec) ||
 			v.Annotations[localpv.Moving] != obj.volume.Annotations[localpv.Moving] ||
-			vmaddress.Of(v) != vmaddress.Of(obj.volume)
+			vmaddress.Of(v) != vmaddress.Of(obj.volume) || vmlan.StationOf(v.Labels) != vmlan.StationOf(obj.volume.Labels)
 	} else {
 		changed = changed || v != obj.volume
 	}

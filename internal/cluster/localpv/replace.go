@@ -19,6 +19,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/site"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmaddress"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -92,6 +93,9 @@ func backupOf(next corev1.PersistentVolume) *corev1.PersistentVolume {
 	if address := vmaddress.Of(&next).Address; address.IsValid() {
 		metav1.SetMetaDataLabel(&note.ObjectMeta, vmaddress.Key, vmaddress.StandIn)
 		note.Annotations[vmaddress.Assigned] = address.String()
+	}
+	for key, value := range vmlan.StationOf(next.Labels).Labels() {
+		metav1.SetMetaDataLabel(&note.ObjectMeta, key, value)
 	}
 	return note
 }

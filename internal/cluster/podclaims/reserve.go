@@ -36,9 +36,25 @@ func reservationOf(p Pod, claims map[string]translate.Claim) (h reservation.Hold
 		h.Uses = append(h.Uses, reservation.UseOfAddress(p.Address))
 	}
 	if p.VM {
-		h.Uses = append(h.Uses, reservation.UsesOfLAN(p.Pod, p.Fixed, claims)...)
+		h.Uses = append(h.Uses, cardOf(p, claims).Uses()...)
 	}
 	return h, usable
+}
+
+// Card returns what a pod needs of a LAN. It is zero unless the pod is a VM.
+func (k *Keeper) Card(p Pod) reservation.Card {
+	if !p.VM {
+		return reservation.Card{}
+	}
+	return cardOf(p, k.Claims(p.Pod))
+}
+
+func cardOf(p Pod, claims map[string]translate.Claim) reservation.Card {
+	var lans []translate.LAN
+	if p.Profile != nil {
+		lans = p.Profile.HostAccess.LANs
+	}
+	return reservation.CardOf(p.Pod, p.Fixed, claims, lans)
 }
 
 // Check returns whether and where a pod without an allocation may run. It is requeued when that can change.

@@ -21,7 +21,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
-	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -65,6 +64,8 @@ type Use struct {
 	Client string `json:"client,omitempty"`
 	// Handle is the name of a Local or Host volume on its client. Earlier releases have not stored it.
 	Handle string `json:"handle,omitempty"`
+	// LAN is the name of the LAN of a MAC. Earlier releases have not stored it, and such a MAC counts in all LANs.
+	LAN string `json:"lan,omitempty"`
 }
 
 // Holder is a pod with its volumes. Its JSON form is stored.
@@ -159,18 +160,6 @@ func useOf(name string, c translate.Claim, source *corev1.Volume) Use {
 // UseOfAddress returns the use of the address that a VM keeps.
 func UseOfAddress(a netip.Addr) Use {
 	return Use{Volume: "address " + a.String(), Kind: Address, Scope: OnePod}
-}
-
-// UsesOfLAN returns the use of a VM's MAC in a LAN, if it has one. annotations are those that the pod was admitted with.
-func UsesOfLAN(pod *corev1.Pod, annotations map[string]string, claims map[string]translate.Claim) []Use {
-	for _, v := range pod.Spec.Volumes {
-		if c := claims[translate.ClaimName(pod, &v)]; v.Name == annotations[translate.AnnotationVMRootVolume] && c.Volume != nil {
-			if mac := vmlan.MACOf(annotations, claimvolume.Of(c.Volume, c.AccessModes...).ID); mac != nil {
-				return []Use{{Volume: "MAC " + mac.String(), Kind: Address, Scope: OnePod}}
-			}
-		}
-	}
-	return nil
 }
 
 func nomadVolume(id string) string { return "nomad." + id }

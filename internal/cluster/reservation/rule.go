@@ -78,7 +78,7 @@ func sameVolume(h Holder, u Use, other Holder, o Use) bool {
 	sameClaim := u.Claim != "" && u.Claim == o.Claim && h.Namespace == other.Namespace
 	switch {
 	case u.Volume == o.Volume:
-		return true
+		return u.LAN == o.LAN || u.LAN == "" || o.LAN == ""
 	case u.Kind != o.Kind || u.Client != o.Client || u.Handle == "":
 		return false
 	case o.Handle == "":

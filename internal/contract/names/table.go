@@ -164,6 +164,8 @@ var Table = []Section{
 		{"replacement", on(volumeAnnotations), "the new form of a volume that is replaced", ""},
 		{"vm-address", on(volumeLabels), "`keep` asks for an address; `stand-in` during a move", ""},
 		{"vm-address-used-by", on(volumeAnnotations), "`CLIENT/ALLOCATION/TIME` of its last VM", ""},
+		{"vm-lan", on(volumeLabels), "the LAN in which it keeps a MAC", ""},
+		{"vm-lan-mac", on(volumeLabels), "that MAC, with dashes", ""},
 		{"client", on(volumeAttributes), "the ID of the client with the data", ""},
 		{"enforce-size", on(volumeAttributes), "`true` if its size is enforced", ""},
 		{"vm-definition", on(volumeAttributes), "the version of a VM's hardware", ""},
