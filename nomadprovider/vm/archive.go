@@ -37,6 +37,8 @@ var (
 	guestApply []byte
 	//go:embed guest/run.sh
 	guestRun []byte
+	//go:embed guest/resolver.sh
+	guestResolver []byte
 )
 
 // An archive collects the pod's files in a tar file, which carries them into the VM.
@@ -52,7 +54,10 @@ type archive struct {
 func newArchive(e agentapi.Entry, find guest.Finder) *archive {
 	a := &archive{disk: e.Disk, find: find, size: e.SizeMB * mebibyte}
 	a.tar = tar.NewWriter(&a.buf)
-	files := []agentapi.Entry{{File: "apply", Data: guestApply, Mode: 0o500}, {File: "run", Data: guestRun, Mode: 0o500}}
+	files := []agentapi.Entry{
+		{File: "apply", Data: guestApply, Mode: 0o500}, {File: "run", Data: guestRun, Mode: 0o500},
+		{File: "resolver", Data: guestResolver, Mode: 0o500},
+	}
 	if e.Process != nil {
 		files = append(files, programFiles(e.Process)...)
 	}

@@ -159,6 +159,9 @@ renew() {
 
 umask 022
 [ -z "$now" ] || date -s "@$now" >/dev/null || fail 'setting the clock failed'
+# At a boot, and after a resume. A guest with a read-only /etc still gets its volumes.
+[ "$when" != boot ] && [ -z "$now" ] || [ ! -e /etc/nsswitch.conf ] || sh "$from/resolver" '' ||
+	echo 'nomad-kubelet: setting up the resolver failed' >/dev/console
 for card in /sys/class/net/*; do
 	[ -n "$mac" ] && [ -e "$card/device" ] && [ "$(cat "$card/address")" = "$mac" ] || continue
 	ip -4 addr show dev "${card##*/}" 2>/dev/null | grep -q -F "inet $kept " && continue
