@@ -56,6 +56,8 @@ func binDir() string { return testbed.Bin }
 
 var sharedCluster = flag.Bool("shared", true, "start the shared cluster; tests with their own cluster do not need it")
 
+var likeInstalled = flag.Bool("like-installed", false, "give the shared cluster Services, their names, and the VM network tap")
+
 func TestMain(m *testing.M) {
 	need.MachineForMain()
 	flag.Parse()
@@ -77,6 +79,9 @@ func run(m *testing.M) (code int) {
 	opts := devcluster.Options{Dir: dir, BinDir: binDir(), MockRuntime: true, VMImage: true}
 	opts.Sandbox = fileExists(filepath.Join(binDir(), "runsc")) // only TestSandbox needs it
 	opts.VMPods, opts.KernelRights = *vmPods, true
+	if opts.Services = *likeInstalled; *likeInstalled {
+		opts.VMNetwork = translate.VMNetworkTap
+	}
 	static := filepath.Join(dir, staticVolume)
 	if err := os.Mkdir(static, 0o755); err != nil {
 		return fail(err)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,13 +23,17 @@ import (
 )
 
 // onDebian makes a VM pod boot a guest from [debianguest.Install].
-func onDebian(guest debianguest.Guest) option {
+func onDebian(guest string) option {
 	return func(p *corev1.Pod) {
-		maps.Copy(p.Annotations, guest.Annotations)
+		for _, name := range []string{
+			translate.AnnotationVMKernel, translate.AnnotationVMInitrd, translate.AnnotationVMCmdline,
+		} {
+			delete(p.Annotations, name)
+		}
 		c := &p.Spec.Containers[0]
-		c.Image = guest.Image
+		c.Image = guest
 		c.Resources.Requests = corev1.ResourceList{
-			corev1.ResourceCPU: resource.MustParse("100m"), corev1.ResourceMemory: resource.MustParse("512Mi"),
+			corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("512Mi"),
 		}
 	}
 }
@@ -48,7 +51,6 @@ func TestVirtualMachineStockDebian(t *testing.T) {
 		t.Helper()
 		start := time.Now()
 		p := create(t, kube, ns, vmPod(name, suspending, onDebian(guest), func(p *corev1.Pod) {
-			p.Annotations[translate.AnnotationVMUserData] = "#cloud-config\nlocale: C.UTF-8\n"
 			p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: "sec", VolumeSource: corev1.VolumeSource{
 				Secret: &corev1.SecretVolumeSource{SecretName: "sec"}}})
 			c := &p.Spec.Containers[0]
@@ -75,6 +77,8 @@ func TestVirtualMachineStockDebian(t *testing.T) {
 	inGuest(t, p, "rm /run/sick; echo memory >/run/note; systemd-run --quiet --unit kept sleep infinity")
 	await(t, kube, p, time.Minute, "ready again", ready)
 
+	// A guest that an earlier release has suspended still has Debian's setting.
+	inGuest(t, p, "sed -i '/^hosts:/s/resolve/& [!UNAVAIL=return]/' /etc/nsswitch.conf; ! getent hosts kubernetes.default")
 	state := readBoot + "; cat /run/note; pidof sleep"
 	before := inGuest(t, p, state)
 	deleteVM(t, p)
@@ -88,6 +92,12 @@ func TestVirtualMachineStockDebian(t *testing.T) {
 		t.Errorf("the resumed guest: got %q, want %q", got, before)
 	}
 	inGuest(t, p, "test -e /run/hook")
+	eventually(t, time.Minute, "the resumed guest finds SERVICE.NAMESPACE", func() error {
+		if _, errOut, code := execIn(t, p, "c", nil, "getent", "hosts", "kubernetes.default"); code != 0 {
+			return fmt.Errorf("exit code %d: %s", code, errOut)
+		}
+		return nil
+	})
 	useTerminal(t, p)
 	updateSecret(t, p, "third")
 }
@@ -146,7 +156,7 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 	createGuestObjects(t, ns)
 	if _, err := kube.CoreV1().Secrets(ns).Create(t.Context(), &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: "seed"},
-		StringData: map[string]string{"config": "#cloud-config\nlocale: C.UTF-8\n" +
+		StringData: map[string]string{"config": "#cloud-config\n" +
 			"write_files: [{path: /root/secret, content: s3cret}]\nruncmd: [[sh, -c, 'echo seeded >/root/ran']]\n"},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -157,6 +167,7 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 		p.Annotations[translate.AnnotationVMUserDataFrom] = "seed/config"
 		p.Annotations[translate.AnnotationVMSSHKeys] = public
 		p.Annotations[translate.AnnotationVMReady] = "cloud-init"
+		p.Annotations[translate.AnnotationVMNetwork] = translate.VMNetworkUser // the other tests have tap
 		p.Spec.Volumes = append(p.Spec.Volumes, seedVolume)
 		c := &p.Spec.Containers[0]
 		c.Ports, c.ReadinessProbe = []corev1.ContainerPort{{ContainerPort: 22}}, nil
@@ -168,10 +179,11 @@ func TestVirtualMachineCloudInit(t *testing.T) {
 	t.Logf("cloud-init was done after %.0f s", time.Since(start).Seconds())
 	out, errOut, _ := execIn(t, p, "c", nil, "sh", "-c",
 		"cloud-init status; hostname; cat /root/secret /root/ran ~debian/.ssh/authorized_keys; "+
-			"ip -br -4 addr show eth0; grep -h DNS= /run/systemd/network/* /etc/systemd/network/*; "+
+			"ip -br -4 addr show eth0; getent hosts kubernetes.default.svc; "+
 			"blockdev --getsize64 /dev/vda; df -t ext4 -t tmpfs --output=target,size; /lib64/ld-linux-x86-64.so.2 --help")
 	for _, want := range []string{
-		"status: done", "debian-guest\n", "s3cret", "seeded", "me@e2e", "10.0.2.15", fmt.Sprint(3 << 30), "/data ", "/mem ",
+		"status: done", "debian-guest\n", "s3cret", "seeded", "me@e2e", "10.0.2.15", "kubernetes.default.svc.cluster.local",
+		fmt.Sprint(3 << 30), "/data ", "/mem ",
 		"x86-64-v2 (supported", "x86-64-v3 (supported", // what RHEL 9 and 10 require
 	} {
 		if !strings.Contains(out, want) {
@@ -227,12 +239,7 @@ func TestExampleVMCloudInit(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := regexp.MustCompile("ssh-ed25519 .*").ReplaceAllString(string(manifest), strings.TrimSpace(public))
-	text = regexp.MustCompile("image: https:.*").ReplaceAllString(text, "image: "+guest.Image)
-	// This guest has no default locale, and cloud-init fails with its own choice.
-	text = strings.Replace(text, "#cloud-config\n", "#cloud-config\n    locale: C.UTF-8\n", 1)
-	for name, value := range guest.Annotations {
-		text = strings.Replace(text, "  annotations:\n", "  annotations:\n    "+name+": "+value+"\n", 1)
-	}
+	text = regexp.MustCompile("image: https:.*").ReplaceAllString(text, "image: "+guest)
 	if out, err := tryKubectl(t, text, "-n", ns, "apply", "-f", "-"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

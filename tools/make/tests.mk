@@ -202,8 +202,8 @@ test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with
 	$(call lanes,packages,default)
 
 .PHONY: test-cloud-init
-test-cloud-init: programs ## Run a stock Debian in pods: cloud-init, exec, cp and suspend (as root, not in CI)
-	$(call e2e,$@) -v
+test-cloud-init: programs ## Run Debian 13 in VMs: cloud-init, ssh, names, exec, cp and suspend (as root, not in CI)
+	$(call e2e,$@) -like-installed -v
 
 .PHONY: test-vm-verbs
 test-vm-verbs: programs ## Compare random verbs of kubectl nomad vm on running guests with a model (as root, not in CI)

@@ -98,16 +98,15 @@ func BenchmarkCopy(tb *testing.B) {
 
 // boot starts the VM, and returns the file of its SSH key.
 func (b *bench) boot() (key string) {
-	guest := debianguest.Install(b, testbed.Cache)
-	key, guest.Annotations[translate.AnnotationVMSSHKeys] = debianguest.SSHKey(b)
-	guest.Annotations[translate.AnnotationVMReady] = "cloud-init"
-	guest.Annotations[translate.AnnotationVMUserData] = quickBoot
-	guest.Annotations[translate.AnnotationVMCmdline] += " quiet"
+	image := debianguest.Install(b, testbed.Cache)
+	key, public := debianguest.SSHKey(b)
 	// The program xz is faster than the agent.
-	b.cluster.Must(exec.CommandContext(b.Context(), "tar", "-xf", guest.Image, "-C", filepath.Dir(guest.Image)).Run())
-	guest.Image = filepath.Join(filepath.Dir(guest.Image), "disk.raw")
-	annotations, _ := json.Marshal(guest.Annotations) // a map of strings always marshals
-	b.cluster.Kubectl(fmt.Sprintf(manifest, annotations, guest.Image), "create", "-f", "-")
+	b.cluster.Must(exec.CommandContext(b.Context(), "tar", "-xf", image, "-C", filepath.Dir(image)).Run())
+	annotations, _ := json.Marshal(map[string]string{ // a map of strings always marshals
+		translate.AnnotationVMSSHKeys: public, translate.AnnotationVMReady: "cloud-init",
+		translate.AnnotationVMUserData: quickBoot,
+	})
+	b.cluster.Kubectl(fmt.Sprintf(manifest, annotations, filepath.Join(filepath.Dir(image), "disk.raw")), "create", "-f", "-")
 	b.cluster.Kubectl("", "wait", "--for=condition=Ready", "pod/vm", "--timeout=6m")
 	pid, err := b.cluster.AgentPID()
 	b.cluster.Must(err)

@@ -1,8 +1,10 @@
-// Package debianguest builds a guest like Debian's cloud image: with cloud-init and sshd, and without qemu-guest-agent.
+// Package debianguest builds a guest like the cloud image of Debian 13: with cloud-init, sshd, netplan and
+// systemd-resolved, and without qemu-guest-agent.
 package debianguest
 
 import (
 	"crypto/sha256"
+	_ "embed"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,43 +14,23 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// build makes the kernel, the initial RAM disk, and a disk with the root file system. Debian also publishes its disks
-// as the file disk.raw in a tar.xz.
-const build = `set -e
-packages=systemd-sysv,dbus,udev,python3-cffi-backend,cloud-init
-packages=$packages,openssh-server,iproute2,locales,linux-image-cloud-amd64
-mmdebstrap --variant=apt --include=$packages,e2fsprogs,mount --dpkgopt=force-unsafe-io bookworm root
-chroot root systemctl enable systemd-networkd
-: >root/etc/machine-id
-rm -f root/etc/ssh/ssh_host_* root/etc/hostname
-: >root/etc/resolv.conf
-mkdir made
-cp root/boot/vmlinuz-* made/vmlinuz
-cp root/boot/initrd.img-* made/initrd
-truncate -s 1200M disk.raw
-mkfs.ext4 -q -d root -L root disk.raw
-tar -cS disk.raw | xz -0 >made/disk.tar.xz
-`
-
-// A Guest has what a pod needs to boot it.
-type Guest struct {
-	Image       string
-	Annotations map[string]string
-}
+//go:embed build.sh
+var build string
 
 // users counts the tests that have the installed copy.
 var users atomic.Int32
 
-// Install copies the guest to the directory from which the VMs of a running cluster may boot. It builds the guest only
-// if the cache lacks it, because that takes minutes. Calls must not overlap.
-func Install(tb testing.TB, cache string) Guest {
+// Install copies the guest to the directory from which the VMs of a running cluster may boot, and returns its path. It
+// builds the guest only if the cache lacks it, because that takes minutes. Calls must not overlap.
+func Install(tb testing.TB, cache string) (image string) {
 	tb.Helper()
 	testbed.Must(tb, devcluster.Require(tb.Context(), []devcluster.Prerequisite{
 		devcluster.Program("mmdebstrap", "mmdebstrap"), devcluster.Program("mkfs.ext4", "e2fsprogs"),
 		devcluster.Program("xz", "xz-utils"), devcluster.Program("ssh", "openssh-client"),
+		devcluster.Program("syslinux", "syslinux"), devcluster.Program("mcopy", "mtools"),
+		devcluster.Program("mkfs.fat", "dosfstools"), devcluster.Program("sfdisk", "fdisk"),
 	}, true, tb.Output()))
 	name := fmt.Sprintf("debian-guest-%.6x", sha256.Sum256([]byte(build)))
 	cached, dir := filepath.Join(cache, name), filepath.Join(devcluster.VMImageDir, name)
@@ -68,11 +50,7 @@ func Install(tb testing.TB, cache string) Guest {
 		}
 	})
 	makeOnce(tb, dir, func(work string) error { return os.CopyFS(filepath.Join(work, "made"), os.DirFS(cached)) })
-	return Guest{filepath.Join(dir, "disk.tar.xz"), map[string]string{
-		translate.AnnotationVMKernel:  filepath.Join(dir, "vmlinuz"),
-		translate.AnnotationVMInitrd:  filepath.Join(dir, "initrd"),
-		translate.AnnotationVMCmdline: "root=/dev/vda rw console=ttyS0",
-	}}
+	return filepath.Join(dir, "disk.tar.xz")
 }
 
 // makeOnce creates a missing directory. fill must create it under the name "made" in a temporary one.
