@@ -119,3 +119,15 @@ func (s *session) runClone(
 	s.report(m)
 	return nil
 }
+
+// checkSources returns an error if a VM is a clone that will never get its copy.
+func (s *session) checkSources(all inventory, m *machine) error {
+	for _, d := range m.disks {
+		if c := d.claim; c != nil && c.Spec.VolumeName == "" && c.Spec.DataSource != nil && c.Labels[labelVM] == m.name &&
+			!vmsnapshot.Copies(c, all.claim(m.namespace, c.Spec.DataSource.Name)) {
+			return fmt.Errorf("VM %s is a clone whose source, claim %s, was deleted before the copy: run %s",
+				m.name, c.Spec.DataSource.Name, s.hint("delete", m.name))
+		}
+	}
+	return nil
+}

@@ -16,7 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-func powerCommands(f *flags) (all []*cobra.Command) {
+func powerCommands(f *flags) (commands []*cobra.Command) {
 	for _, v := range []struct {
 		name, short string
 		run         func(power, context.Context) error
@@ -30,7 +30,10 @@ func powerCommands(f *flags) (all []*cobra.Command) {
 		var force bool
 		cmd := f.waiting(&cobra.Command{Use: v.name + " NAME", Short: v.short, Args: cobra.ExactArgs(1)},
 			func(ctx context.Context, s *session, args []string) error {
-				m, _, err := s.findIdle(ctx, args[0], v.beside)
+				m, all, err := s.findIdle(ctx, args[0], v.beside)
+				if err == nil && v.name != "stop" {
+					err = s.checkSources(all, m)
+				}
 				if err == nil {
 					err = v.run(power{s, m, force}, ctx)
 				}
@@ -39,11 +42,11 @@ func powerCommands(f *flags) (all []*cobra.Command) {
 				}
 				return err
 			})
-		if all = append(all, cmd); v.ends {
+		if commands = append(commands, cmd); v.ends {
 			bindForce(cmd, &force)
 		}
 	}
-	return append(all, suspendCommand(f))
+	return append(commands, suspendCommand(f))
 }
 
 func bindForce(cmd *cobra.Command, force *bool) {

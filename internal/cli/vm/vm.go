@@ -27,8 +27,6 @@ func Command() *cobra.Command {
 A VM is a StatefulSet with a claim. The commands also work on those that you
 have written by hand. They need the role edit in the namespace. See
 docs/vms/command.md.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	f := &flags{rules: clientcmd.NewDefaultClientConfigLoadingRules(), set: cmd.PersistentFlags()}
 	f.set.StringVar(&f.rules.ExplicitPath, "kubeconfig", "", "kubeconfig of the cluster, as for kubectl")
@@ -96,7 +94,6 @@ type verb func(ctx context.Context, s *session, args []string) error
 // command completes a subcommand. If its first argument is NAME, the shell completes that.
 func (f *flags) command(cmd *cobra.Command, run verb) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		cmd.SilenceUsage = true
 		s, err := f.connect(cmd)
 		if err != nil {
 			return err
