@@ -96,7 +96,9 @@ hostname "$(sed 's/.*"local-hostname":"\([^"]*\).*/\1/' /seed/meta-data)"
 mkdir -p /root/.ssh /etc/ssh /dev/pts
 chmod 700 /root /root/.ssh
 mount -t devpts devpts /dev/pts
-grep -o '\(ssh\|ecdsa\|sk\)-[^ "]* [^ "]*' /seed/meta-data >/root/.ssh/authorized_keys
+sed '/"public-keys":\["/!d; s/.*"public-keys":\["//; s/"\]}$//; s/\\\\/\\u005c/g; s/\\"/\\u0022/g; s/","/\n/g
+	s/\\u0022/"/g; s/\\u0026/\&/g; s/\\u003c/</g; s/\\u003e/>/g; s/\\t/\t/g; s/\\u005c/\\/g
+	' /seed/meta-data >/root/.ssh/authorized_keys
 key=/root/.ssh/host-$(sed 's/.*"instance-id":"\([^"]*\).*/\1/' /seed/meta-data | md5sum | cut -c -16)
 [ -s $key ] || { rm -f /root/.ssh/host-*; dropbearkey -t ed25519 -f $key >/dev/null 2>&1; sync; }
 dropbearkey -y -f $key | grep ^ssh- >/etc/ssh/ssh_host_ed25519_key.pub
