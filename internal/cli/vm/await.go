@@ -184,7 +184,7 @@ func (st *start) untilPod(ctx context.Context, holds func(*corev1.Pod) (bool, er
 	return st.until(ctx, func() (bool, error) {
 		pod, err := st.currentPod(ctx, st.vm)
 		if err != nil || pod == nil || pod.UID == st.old || pod.DeletionTimestamp != nil {
-			return false, errors.Join(err, fail(st.event("FailedCreate")))
+			return false, errors.Join(err, fail(st.event("FailedCreate")), fail(st.checkStillOn(ctx)))
 		}
 		st.vm.pod = pod
 		st.follow(ctx, pod, true)
@@ -199,6 +199,20 @@ func (st *start) untilPod(ctx context.Context, holds func(*corev1.Pod) (bool, er
 		st.showBoot(ctx, pod)
 		return holds(pod)
 	})
+}
+
+// checkStillOn returns an error if no pod will come.
+func (st *start) checkStillOn(ctx context.Context) error {
+	if st.vm.set == nil {
+		return nil
+	}
+	switch set, err := st.kube.AppsV1().StatefulSets(st.namespace).Get(ctx, st.vm.set.Name, metav1.GetOptions{}); {
+	case apierrors.IsNotFound(err) || err == nil && set.UID != st.vm.set.UID:
+		return fmt.Errorf("somebody has deleted VM %s", st.vm.name)
+	case err == nil && !(&machine{set: set}).on():
+		return fmt.Errorf("somebody has stopped VM %s", st.vm.name)
+	}
+	return nil
 }
 
 func (st *start) explain(reason, message string) error {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmboot"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmorder"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -58,7 +59,11 @@ func lacksUEFI(unplaced string) bool {
 }
 
 func (m *machine) state() string {
-	switch {
+	switch o := vmorder.Of(m.root()); {
+	case o.Open() && o.Kind == vmorder.Restore && o.State.Reached(vmorder.Prepared):
+		return "Restoring"
+	case o.Open() && o.Kind == vmorder.Suspend && o.State.Reached(vmorder.Started):
+		return "Suspending"
 	case m.suspended():
 		return "Suspended"
 	case m.pod == nil && !m.on():
