@@ -162,11 +162,19 @@ type start struct {
 	// old is the pod that must go first, if any.
 	old     types.UID
 	console time.Time
+	// stale is until when the pod's status may still say that no client has UEFI, although one has just got it.
+	stale time.Time
 }
+
+// metadataDelay is how long Nomad takes to place a pod after a change on a client.
+const metadataDelay = 30 * time.Second
 
 // beginStart must precede the change that starts the VM.
 func (s *session) beginStart(ctx context.Context, m *machine, old *corev1.Pod) *start {
 	st := &start{waiter: s.waitFor("VM " + m.name), vm: m}
+	if m.pod != nil && old == nil {
+		st.stale = time.Now().Add(metadataDelay)
+	}
 	if old != nil {
 		st.old = old.UID
 		st.follow(ctx, old, false)
@@ -189,10 +197,14 @@ func (st *start) untilPod(ctx context.Context, holds func(*corev1.Pod) (bool, er
 		st.vm.pod = pod
 		st.follow(ctx, pod, true)
 		st.followClaims(ctx, pod)
-		if reason, message := failureOf(pod); reason != "" {
+		reason, message := failureOf(pod)
+		if pod.Spec.NodeName == "" && lacksUEFI(st.warning) { // its claim gets no volume
+			reason, message = reasonNoUEFI, noUEFI
+		}
+		if reason == reasonNoUEFI && time.Now().Before(st.stale) {
+			return false, nil
+		} else if reason != "" {
 			return false, fail(st.explain(reason, message))
-		} else if pod.Spec.NodeName == "" && lacksUEFI(st.warning) { // its claim gets no volume
-			return false, fail(st.explain(reasonNoUEFI, noUEFI))
 		} else if pod.Status.Phase == corev1.PodSucceeded {
 			return false, fail(fmt.Errorf("VM %s has ended", st.vm.name))
 		}

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -119,5 +120,23 @@ func TestLastWordsOfHostileGuest(t *testing.T) {
 	want := `^Title:\n(  \| [ -~]{1,220}\n){4}The console's last lines:\n  \| fake logs\n$`
 	if !regexp.MustCompile(want).MatchString(out.String()) {
 		t.Errorf("got %q, want %s", &out, want)
+	}
+}
+
+// The status of a pod that has waited can be older than the client's new firmware.
+func TestNoUEFIEndsWait(t *testing.T) {
+	set, root := stoppedVM(design{name: "web", uefi: true})
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: testNamespace, Name: "web-0", UID: "1"}}
+	pod.Status.Conditions = []corev1.PodCondition{
+		{Type: translate.ConditionPlaced, Status: corev1.ConditionFalse, Message: "filtered by constraint " + vmboot.LacksUEFI},
+	}
+	s := fakeSession(set, root, pod)
+	m, _ := mustFind(t, s, "web")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // each wait has one look
+	for _, want := range []string{"install the package ovmf", "stopped waiting"} {
+		if err := s.beginStart(ctx, m, nil).untilReady(ctx); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
 	}
 }

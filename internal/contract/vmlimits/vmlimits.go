@@ -14,8 +14,8 @@ const OverheadMB = 128
 const (
 	// Linux needs more than 16 MiB to boot (arch/x86/Kconfig, PHYSICAL_START).
 	LeastMemoryMB = 17
-	// With less, OVMF hangs without a word.
-	LeastUEFIMemoryMB = 64
+	// With 32 MiB, OVMF hangs without a word.
+	LeastUEFIMemoryMB = 48
 	// Nomad's qemu driver allows at most 4000000 MiB for the whole task (drivers/qemu/driver.go, StartTask).
 	MostMemoryMB = 4000000 - OverheadMB
 )
