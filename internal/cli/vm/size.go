@@ -68,8 +68,8 @@ func (r resize) run(ctx context.Context) error {
 	switch {
 	case !r.disk.IsZero() && root == nil:
 		return fmt.Errorf("--disk: VM %s has no claim for its root disk: see docs/vms/disks.md", m.name)
-	case !r.disk.IsZero() && r.disk.Cmp(*root.Spec.Resources.Requests.Storage()) < 0:
-		return fmt.Errorf("--disk: a disk cannot shrink: use at least %s", root.Spec.Resources.Requests.Storage())
+	case !r.disk.IsZero() && r.disk.Cmp(*sizeOf(root)) < 0:
+		return fmt.Errorf("--disk: a disk cannot shrink: use at least %s", sizeOf(root))
 	case changes && m.suspended():
 		return fmt.Errorf("VM %s is suspended, and its memory would not fit: first run %s", m.name, r.hint("start", m.name))
 	case changes:
@@ -88,6 +88,14 @@ func (r resize) run(ctx context.Context) error {
 		return nil
 	}
 	return r.replace(ctx, template.Spec.Containers[0])
+}
+
+// sizeOf returns what a claim has. Its request can be one that was refused.
+func sizeOf(claim *corev1.PersistentVolumeClaim) *resource.Quantity {
+	if has := claim.Status.Capacity.Storage(); !has.IsZero() && has.Cmp(*claim.Spec.Resources.Requests.Storage()) < 0 {
+		return has
+	}
+	return claim.Spec.Resources.Requests.Storage()
 }
 
 func (r resize) grow(ctx context.Context, root *corev1.PersistentVolumeClaim) error {
