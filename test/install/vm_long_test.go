@@ -97,7 +97,8 @@ func (u vmUser) testMACs(t *testing.T) {
 	u.refuses(t, "vm create two --image demo --lan office --mac "+importedMAC+smallVM, "VM one has "+importedMAC)
 	u.do(t, manifest("two")+" | kubectl apply -f -", "created")
 	u.refuses(t, "vm start two --timeout 15s", "MAC "+importedMAC+" is still in use by pod vms/one-0")
-	u.do(t, "vm stop one; vm start two", "VM two is running")
+	u.refuses(t, "vm stop one; vm start two --timeout 15s", "belongs to the VM of claim root-one-0")
+	u.do(t, "vm delete one --yes; vm start two", "VM two is running")
 	u.checkInLAN(t, "two", importedAddress)
 
 	u.do(t, `vm exec two -- sh -c 'ping -c 1 -W 5 10.251.0.1 && ip link set eth0 address 00:50:56:00:00:08
