@@ -80,7 +80,7 @@ func (w *waiter) showEvents(ctx context.Context) {
 				w.warning = e.Message
 			case e.Reason == "Started":
 				w.warning = ""
-			case w.said[e.Message]:
+			case w.said[e.Message], e.Reason == "GuestKilled": // the last status of the pod has that, too
 			case vmboot.ConditionFor(vmboot.State(e.Reason), false).Type != "": // the pod's status has it, if it still holds
 			case warning:
 				w.said[e.Message], w.warning = true, e.Message

@@ -148,7 +148,7 @@ func claimList(claims []*corev1.PersistentVolumeClaim) string {
 func (d deletion) run(ctx context.Context) error {
 	m, e := d.vm, d.beginEnd(ctx, d.vm)
 	if d.force = len(d.kept) == 0; d.force && e != nil { // nothing is left to shut down for
-		e.ran, e.objects = false, nil
+		e.ran = false
 	}
 	if err := d.askEnd(ctx, false); err != nil {
 		return err
