@@ -35,10 +35,10 @@ func (c *create) readUserData(stdin io.Reader) (err error) {
 
 func (c *create) checkUserData() error {
 	text, err := cloudinit.ParseUserData(c.userData)
-	if err == nil && text.OpensRoot() &&
+	if err == nil && text.MayOpenRoot() &&
 		slices.ContainsFunc(keysIn(c.keys), func(k authorizedKey) bool { return len(k.options) > 0 }) {
-		return errors.New("with disable_root: false, cloud-init gives root the keys of --ssh-key without their options: " +
-			"remove that setting, or list the keys with options under users")
+		return errors.New("with disable_root: false, which an #include can have, too, cloud-init gives root the keys of " +
+			"--ssh-key without their options: remove it, or list the keys with options under users")
 	}
 	return err
 }

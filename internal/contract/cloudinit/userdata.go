@@ -8,7 +8,6 @@ import (
 	"io"
 	"mime"
 	"net/mail"
-	"regexp"
 	"strings"
 	"unicode/utf8"
 )
@@ -89,10 +88,3 @@ func checkMessage(m *mail.Message) error {
 	}
 	return nil
 }
-
-// rootLogin matches the values that cloud-init takes for false.
-var rootLogin = regexp.MustCompile(`(?im)^disable_root: *["']?(false|no|off|0)\b`)
-
-// OpensRoot reports whether cloud-init gives root the keys of the meta-data without their options
-// (apply_credentials in cloudinit/config/cc_ssh.py).
-func (u UserData) OpensRoot() bool { return rootLogin.Match(u) }
