@@ -71,7 +71,8 @@ type record struct {
 	Image    string `json:"image"`
 	ETag     string `json:"etag,omitempty"`
 	Modified string `json:"modified,omitempty"`
-	// Checked is when the server has last sent or confirmed the image. Earlier releases have not stored it.
+	// Checked is when the server has last sent or confirmed the image, or a day before the next try after a failure.
+	// Earlier releases have not stored it.
 	Checked time.Time `json:"checked,omitzero"`
 }
 

@@ -81,6 +81,7 @@ func TestOutdatedImageOutlastsItsServer(t *testing.T) {
 		want  string
 	}{{func() { s.content = []byte("no disk") }, "is not a disk image"}, {s.Close, "connection refused"}} {
 		fault.begin()
+		c.pass(updatePause + time.Minute)
 		var events string
 		f := mustFetch(t, c.For(diskunpack.Request{Events: func(_, message string) { events += message }}), u)
 		if !bytes.Equal(content(t, f), want) || !strings.Contains(events, "cached copy") ||

@@ -70,12 +70,16 @@ func (j *job) update(ctx context.Context, u URL, old *record) (*record, error) {
 	}
 	j.steps.begin(reasonFetching,
 		"Using the cached copy, which may be outdated, because updating the image failed: "+err.Error())
-	return old, nil
+	tried := *old
+	tried.Checked = j.now().Add(updatePause - maxUnchecked)
+	return &tried, nil
 }
 
 const (
 	// maxUnchecked is how long a server's answer counts for [URL.Current].
 	maxUnchecked = 24 * time.Hour
+	// updatePause follows a failed update. Each try at a silent server holds up all new VMs with its image.
+	updatePause = time.Hour
 	// responseTimeout applies separately to the dial, the TLS handshake and the wait for response headers.
 	responseTimeout = 30 * time.Second
 	// idleTimeout is how long a download waits for more data before it fails.
