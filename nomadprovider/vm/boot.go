@@ -38,7 +38,8 @@ const (
 // a device has failed, and the BIOS runs the disk's boot sector. Without one, another device gets its turn.
 var firmwareWords = regexp.MustCompile(`(No bootable (?:device|option)|>>Start PXE over|` +
 	`BdsDxe: starting Boot\w+ "(?:EFI Internal Shell|UiApp|EFI Firmware Setup)"|` +
-	`This is not a bootable disk|Invalid partition table|grub rescue>)|` +
+	`This is not a bootable disk|Invalid partition table|grub(?: rescue)?>|GRUB (?:Geom|Hard Disk|Read) Error|` +
+	`Missing operating system|Error loading operating system|(?:BOOTMGR|NTLDR) is missing|Non-[Ss]ystem disk)|` +
 	`(Boot failed|Booting from (?:ROM|Floppy)|BdsDxe: failed to)|` +
 	`(Booting from Hard Disk)|Booting from DVD/CD|BdsDxe: starting Boot\w+ "[^"]{0,80}"`)
 
