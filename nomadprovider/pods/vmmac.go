@@ -5,9 +5,11 @@ import (
 	"errors"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podmac"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 )
@@ -17,7 +19,7 @@ import (
 // pod when a MAC is freed.
 func (sr *starter) admitMAC(ctx context.Context, p *pass.Pass) (ready bool, err error) {
 	card := sr.claims.Card(forClaims(p))
-	if card.Root == "" {
+	if card.Root == "" || borrowsRoot(p.Pod, card) {
 		return true, nil
 	}
 	pv := sr.objects.Volume(p.Pod, card.Root)
@@ -33,6 +35,11 @@ func (sr *starter) admitMAC(ctx context.Context, p *pass.Pass) (ready bool, err 
 		return false, sr.status.ReportWaiting(ctx, p, pass.ReasonCreating, refusal)
 	}
 	return true, nil
+}
+
+// borrowsRoot reports whether a pod may only boot the disk of a stopped VM, as for a rescue. That VM keeps its MAC.
+func borrowsRoot(pod *corev1.Pod, card reservation.Card) bool {
+	return card.MAC == "" && metav1.GetControllerOf(pod) == nil
 }
 
 // keepMAC notes the MAC of a running VM whose root volume lacks it, as after an upgrade or a restore.
