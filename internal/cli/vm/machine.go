@@ -260,12 +260,14 @@ func stoppedIn(claim *corev1.PersistentVolumeClaim) vmorder.Stopped {
 	return note
 }
 
-// suspended reports whether a VM without a pod has a memory. If another program has stopped it, the annotation decides.
+// suspended reports whether a VM is off, and has a memory. Its pod can outlast the save by a moment. If another program
+// has stopped the VM, the annotation decides.
 func (m *machine) suspended() bool {
-	if m.on() || m.pod != nil {
+	if m.on() {
 		return false
 	} else if note := stoppedIn(m.root()); note.Generation == m.set.Generation {
 		return note.Suspended
 	}
-	return m.template.Annotations[translate.AnnotationVMOnStop] == suspend && m.root() != nil && m.root().Spec.VolumeName != ""
+	return m.pod == nil && m.template.Annotations[translate.AnnotationVMOnStop] == suspend && m.root() != nil &&
+		m.root().Spec.VolumeName != ""
 }

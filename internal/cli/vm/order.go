@@ -152,6 +152,7 @@ func (o *order) takeTurns(ctx context.Context, p parts) error {
 }
 
 func (o *order) advance(ctx context.Context, to vmorder.State) error {
+	o.last.State = to // without a reply, the write may have happened
 	return o.until(ctx, func() (bool, error) {
 		now, err := o.write(ctx, o.last.ID, func(now *vmorder.Order) {
 			if !now.State.Reached(to) { // the answer to an earlier try may be lost
@@ -189,7 +190,7 @@ func (o *order) await(ctx context.Context, state vmorder.State, text string) err
 			return false, fail(err)
 		} else if now.State == vmorder.Placed && time.Since(begin) > acceptPatience {
 			return false, fail(errors.New("nomad-kubelet has not taken the order within a minute: it is down, or older " +
-				"than this command: run kubectl nomad status"))
+				"than this command: ask its operator"))
 		} else if text != "" {
 			o.show.state(text)
 		}
@@ -211,7 +212,7 @@ func (o *order) giveUp(ctx context.Context) {
 	ctx, cancel := cleanUpContext(ctx)
 	defer cancel()
 	now, err := o.write(ctx, o.last.ID, func(now *vmorder.Order) { now.GivenUp = true })
-	if now.ID == o.last.ID {
+	if now.ID == o.last.ID && (err == nil || errors.Is(err, errOver)) {
 		o.last = now
 	}
 	if err == nil && now.Open() {
@@ -237,7 +238,7 @@ func (s *session) awaitTurn(ctx context.Context, vm string, root *corev1.Persist
 		case now.State == vmorder.Placed && waited > vmorder.Lease: // no leader has taken it
 			_, err := (&order{waiter: w, root: root}).write(ctx, now.ID, func(o *vmorder.Order) { o.GivenUp = true })
 			return false, err
-		case waited > vmorder.Lease+cleanUpPatience:
+		case waited > vmorder.Lease+cleanUpPatience && now.State != vmorder.Confirmed:
 			return false, fail(fmt.Errorf("VM %s is busy with %s (order %s), which nomad-kubelet has not ended yet: "+
 				"try again later", vm, now, now.ID))
 		case waited > vmorder.Renewal:

@@ -103,6 +103,17 @@ func (m *machine) checkStoppable() error {
 		return fmt.Errorf("a stop would erase the disks of VM %s: set persistentVolumeClaimRetentionPolicy.whenScaled to Retain",
 			m.name)
 	}
+	return m.checkDisksStay()
+}
+
+// checkDisksStay returns an error if only the pod keeps a claim from being erased.
+func (m *machine) checkDisksStay() error {
+	for _, d := range m.disks {
+		if d.claim != nil && d.claim.DeletionTimestamp != nil && m.pod != nil {
+			return fmt.Errorf("claim %s of VM %s is deleted, and would be erased with the end of its pod: save it with "+
+				"kubectl nomad volume export -n %s %[1]s, and then delete the VM", d.claimName, m.name, m.namespace)
+		}
+	}
 	return nil
 }
 
@@ -259,6 +270,8 @@ func (p power) restart(ctx context.Context) error {
 	m := p.vm
 	if m.set == nil {
 		return m.checkLasting()
+	} else if err := m.checkDisksStay(); err != nil {
+		return err
 	} else if resumes := m.suspended(); !m.on() || m.pod == nil {
 		if m.pod != nil && p.force { // it is stopping
 			if err := p.finish(ctx, p.beginEnd(ctx, m)); err != nil {

@@ -90,12 +90,12 @@ func (r *restore) run(ctx context.Context) error {
 	o := r.newOrder(r.vm, vmorder.Restore, r.from.Name)
 	if err := o.carryOut(ctx, parts{prepared: r.shutDown, completing: "Copying the disks."}); err != nil {
 		if o.last.State == vmorder.Confirmed {
-			err = fmt.Errorf("%w\nthe copy has begun, and goes on: its result will be an event of claim %s", err, o.root.Name)
+			err = fmt.Errorf("%w\nthe restore may be carried out: its result will be an event of claim %s", err, o.root.Name)
 		} else {
 			err = fmt.Errorf("snapshot %s is not restored: %w", r.from.Name, err)
 		}
 		if r.wasOn && !r.vm.on() {
-			err = fmt.Errorf("%w\nthe VM stays stopped: to start it, run %s", err, r.hint("start", r.vm.name))
+			err = fmt.Errorf("%w\nthe VM is not started again: for that, run %s", err, r.hint("start", r.vm.name))
 		}
 		return err
 	}

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -73,7 +74,7 @@ func (r resize) run(ctx context.Context) error {
 	case changes && m.suspended():
 		return fmt.Errorf("VM %s is suspended, and its memory would not fit: first run %s", m.name, r.hint("start", m.name))
 	case changes:
-		if err := m.checkLasting(); err != nil {
+		if err := cmp.Or(m.checkLasting(), m.checkDisksStay()); err != nil {
 			return err
 		} else if err := r.tryPod(ctx, m.set, template, m.pod != nil); err != nil {
 			return err

@@ -85,9 +85,9 @@ func (all inventory) snapshots() (list []snapshot) {
 		first := key{claim.Namespace, vmsnapshot.ClaimName(of.Sources[0], of.Name)}
 		if _, known := index[first]; !known {
 			index[first], list = len(list), append(list, snapshot{Snapshot: of})
-			// Without its first claim, a snapshot restores nothing, and goes with the VM of that name.
-			if root := claims[key{claim.Namespace, of.Sources[0]}]; claims[first] == nil || vmsnapshot.Copies(claims[first], root) {
-				list[index[first]].root = root
+			witness := cmp.Or(claims[first], claim) // the first claim may be deleted
+			if from := witness.Spec.DataSource; from != nil && vmsnapshot.Copies(witness, claims[key{claim.Namespace, from.Name}]) {
+				list[index[first]].root = claims[key{claim.Namespace, of.Sources[0]}]
 			}
 		}
 		list[index[first]].claims = append(list[index[first]].claims, claim)

@@ -78,8 +78,10 @@ func (p power) suspend(ctx context.Context) error {
 		}
 		return err
 	}})
-	if err != nil && m.on() {
+	if err != nil && m.on() && p.stillRuns(ctx, e.pod) {
 		return fmt.Errorf("VM %s is not suspended, and its guest goes on: %w", m.name, err)
+	} else if err != nil && m.on() {
+		return fmt.Errorf("VM %s is not suspended, and its pod may have ended: see %s: %w", m.name, p.hint("list", m.name), err)
 	} else if err != nil && o.last.State == vmorder.Confirmed {
 		return fmt.Errorf("the memory of VM %s is saved, and its pod is ending: %w", m.name, err)
 	} else if err != nil {
@@ -88,4 +90,11 @@ func (p power) suspend(ctx context.Context) error {
 		return err
 	}
 	return p.checkOff(ctx)
+}
+
+func (p power) stillRuns(ctx context.Context, before *corev1.Pod) bool {
+	ctx, cancel := cleanUpContext(ctx)
+	defer cancel()
+	now, _ := p.currentPod(ctx, p.vm) // in doubt, it does not
+	return now != nil && now.UID == before.UID && now.DeletionTimestamp == nil && now.Status.Phase == corev1.PodRunning
 }

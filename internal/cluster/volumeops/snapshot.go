@@ -34,6 +34,8 @@ type snapshot struct {
 	at     time.Time
 	// moment is nil unless the VM runs.
 	moment *moment
+	// leave frees its share of the clones, which bounds the copies without a PersistentVolume. It may be nil.
+	leave func()
 }
 
 // handleOf returns the name that the provisioner gives to the volume of a claim.
@@ -45,11 +47,9 @@ func (s *snapshot) prepare(ctx context.Context) (_ time.Time, err error) {
 	} else if slices.ContainsFunc(s.claims, func(c *corev1.PersistentVolumeClaim) bool { return !isUnbound(c) || isTaken(c) }) {
 		return s.at, fmt.Errorf("snapshot %s exists already: use another name", s.name)
 	}
-	leave, err := s.cloning.Acquire(ctx, s.root.Namespace, 1)
-	if err != nil {
+	if s.leave, err = s.cloning.Acquire(ctx, s.root.Namespace, 1); err != nil {
 		return s.at, err
 	}
-	defer leave()
 	var sources []*volume
 	order := volumeapi.Order{Action: volumeapi.Duplicate, Namespace: s.root.Namespace}
 	var admits []func()
@@ -184,6 +184,9 @@ func (s *snapshot) takeOver(ctx context.Context, o vmorder.Order) error {
 
 // end erases the volumes of a failed snapshot in the background. Nothing else would, and no quota counts them.
 func (s *snapshot) end(result error) {
+	if s.leave != nil {
+		s.leave()
+	}
 	if result == nil || s.client == "" {
 		return
 	}

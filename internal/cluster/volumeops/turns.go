@@ -112,7 +112,13 @@ func (t *turns) carryOut(ctx context.Context, giveUp context.CancelCauseFunc, w 
 		t.order.Moment, err = w.prepare(ctx)
 	}
 	if err == nil {
+		// No quota counts a prepared copy. Only the command of a restore has work to do now, and that has no copy yet.
+		late := time.AfterFunc(2*vmorder.Lease, func() { lapse(errDeadline) })
+		if t.order.Kind == vmorder.Restore {
+			late.Stop()
+		}
 		err = turn(vmorder.Started, vmorder.Prepared, confirmed)
+		late.Stop()
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
