@@ -3,7 +3,6 @@ package interrupt
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/signal"
 	"syscall"
@@ -16,7 +15,7 @@ var Err error = interrupted{}
 type interrupted struct{}
 
 func (interrupted) Error() string        { return "interrupted" }
-func (interrupted) Is(target error) bool { return errors.Is(context.Canceled, target) }
+func (interrupted) Is(target error) bool { return target == context.Canceled }
 
 // echo is how long further signals count as the first. timeout(1), for one, signals its child and then their group.
 const echo = 500 * time.Millisecond

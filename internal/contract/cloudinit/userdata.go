@@ -64,7 +64,7 @@ func checkUserData(text []byte) error {
 	case strings.HasPrefix(first, templateHeader):
 		_, rest, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
 		if second, _ := userDataHeader(rest); !hasFormat(second) && !strings.HasPrefix(second, "{") {
-			return fmt.Errorf("cloud-init would ignore the template: its second line must be %q, or begin with #!", Header)
+			return fmt.Errorf("cloud-init would ignore the template: its second line must begin with #! or be %q", Header)
 		}
 		return nil
 	case !hasFormat(first):
