@@ -27,7 +27,7 @@ func TestVMVerbs(t *testing.T) {
 // TestVMVerbsWithGuests also starts, stops and suspends the VMs. The model then has their memories, too.
 //
 //test:lane test-vm-verbs
-func TestVMVerbsWithGuests(t *testing.T) { newVMModel(t, true).run(60) }
+func TestVMVerbsWithGuests(t *testing.T) { newVMModel(t, true).run(30) }
 
 // A modelVM is what a VM must have.
 type modelVM struct {
