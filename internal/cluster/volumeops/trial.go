@@ -49,9 +49,12 @@ func (t *trial) commit(ctx context.Context, lapsed <-chan struct{}) (time.Time, 
 		return time.Now(), err
 	case <-lapsed:
 	}
-	// The end of the pod completes a suspend. Only the command would bring that about.
+	// The end of the pod completes a suspend. Only the command would bring that about. In doubt, the guest goes on: if
+	// the pod ends after all, its annotation has the memory saved again.
 	if t.order.Kind == vmorder.Suspend {
-		if pod, _ := t.livePod(ctx, reservation.User{UID: t.vm.UID, Pod: t.vm.Pod()}); pod != nil {
+		if pod, err := t.livePod(ctx, reservation.User{UID: t.vm.UID, Pod: t.vm.Pod()}); err != nil {
+			return time.Time{}, fmt.Errorf("the command no longer answers, and the VM's pod cannot be read: %w", err)
+		} else if pod != nil {
 			return time.Time{}, errors.New("the command has not stopped the VM, so its guest goes on")
 		}
 	}
