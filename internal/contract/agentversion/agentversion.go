@@ -7,7 +7,7 @@ import "strconv"
 type Version int
 
 // Current is the version of this agent. A new feature raises it, unless it has been raised since the last release.
-const Current = 8
+const Current = 9
 
 // A Feature is the first version that can do something.
 type Feature int
