@@ -277,10 +277,14 @@ func (g *extremePod) resources() corev1.ResourceRequirements {
 	r := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}}
 	cores := []string{"0", "1m", "20m", "1", "256", "1e7", "9e15", "1e30"}
 	bytes := []string{"0", "1", "10Mi", "64Mi", "1Gi", "1Ti", "2Ti", "2Pi", "7Ei", "1e30"}
+	disk := bytes
+	if g.vm { // the size of its root disk, which has a limit
+		disk = []string{"0", "1", "10Mi", "64Mi", "1Gi", "1Ti", "2Ti", "1023Ti", "1Pi", "1e30"}
+	}
 	for _, kind := range []struct {
 		name    corev1.ResourceName
 		amounts []string
-	}{{"cpu", cores}, {"memory", bytes}, {"ephemeral-storage", bytes}} {
+	}{{"cpu", cores}, {"memory", bytes}, {"ephemeral-storage", disk}} {
 		low, high := g.amount(kind.amounts...), g.amount(kind.amounts...)
 		if low.Cmp(high) > 0 {
 			low, high = high, low
