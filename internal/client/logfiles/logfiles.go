@@ -67,12 +67,12 @@ func (l Log) Detach() error {
 	if err != nil {
 		return err
 	}
-	err = l.locked(func() error {
+	err = l.Locked(func() error {
 		if !exists(l.Kept()) { // an earlier release has begun the log
-			_ = l.link(engine+OlderExt, l.Older()) // most logs were never rotated
-			if err := l.link(engine, l.Kept()); err != nil {
+			if err := linkPair(engine, l.Kept()); err != nil {
 				return err
 			}
+			_ = os.Rename(l.Kept()+OlderExt, l.Older()) // most logs were never rotated
 		}
 		if err := l.followRotation(engine, l.Kept()); err != nil {
 			return err
@@ -89,7 +89,7 @@ func (l Log) Detach() error {
 }
 
 // hold promises that the caller will complete the log, until it closes the file or dies. The lock is on the directory,
-// and is independent of that of [Log.locked].
+// and is independent of that of [Log.Locked].
 func (l Log) hold() (*os.File, error) {
 	dir, err := os.Open(filepath.Dir(string(l)))
 	if err != nil {
@@ -115,7 +115,7 @@ func (l Log) held() bool {
 // Keep moves the hard links on after a rotation by Docker, which can also come after [Log.Detach]. If Docker has
 // removed the container without that call, Keep replaces the dangling link.
 func (l Log) Keep(engine string) error {
-	return unlessMissing(l.locked(func() error {
+	return unlessMissing(l.Locked(func() error {
 		switch {
 		case l.Engine() == "":
 			return l.followRotation(engine, string(l))
@@ -135,15 +135,37 @@ func (l Log) followRotation(engine, newest string) error {
 	if now, err := os.Stat(engine); err != nil || os.SameFile(was, now) {
 		return unlessMissing(err)
 	}
-	older := engine + OlderExt
+	next, older := l.temporary(), l.temporary()+OlderExt
+	defer func() { _, _ = os.Remove(next), os.Remove(older) }() // usually renamed by then
+	if err := linkPair(engine, next); err != nil {
+		return unlessMissing(err) // Docker is in the middle of a rotation, whose end calls this again
+	}
 	// On a full disk, the newest lines matter more than the mark or the older file.
 	if !sameFile(older, newest) || exists(l.Older()) && !sameFile(older, l.Older()) {
 		_ = l.markTrimmed()
 	}
-	if l.link(older, l.Older()) != nil { // with max-file 1, Docker has no such file
+	if os.Rename(older, l.Older()) != nil { // with max-file 1, Docker has no such file
 		_ = errors.Join(l.markTrimmed(), os.Remove(l.Older()))
 	}
-	return l.link(engine, newest)
+	return os.Rename(next, newest)
+}
+
+// hardLink is [os.Link]. A test lets Docker rotate around it.
+var hardLink = os.Link
+
+// linkPair links Docker's newest file to name, and the one right before it, if any, to name with [OlderExt]. After a
+// rotation between the two steps, the files would be no neighbours, and nothing would show that. So it begins again.
+func linkPair(engine, name string) error {
+	for {
+		_, _ = os.Remove(name), os.Remove(name+OlderExt) // left by a crash, or by the last round
+		if err := hardLink(engine, name); err != nil {
+			return err
+		}
+		_ = hardLink(engine+OlderExt, name+OlderExt)
+		if removed := !exists(engine) && !exists(engine+OlderExt); removed || sameFile(engine, name) {
+			return nil
+		}
+	}
 }
 
 // Rotate moves the newest file of a VM's log aside.
@@ -197,17 +219,19 @@ func bootID() string {
 
 // Remove deletes all files of the log.
 func (l Log) Remove() error {
-	return l.locked(func() error {
+	return l.Locked(func() error {
 		var errs []error
-		for _, path := range []string{l.Older(), l.Kept(), l.openMark(), l.trimmedMark(), l.temporary(), string(l)} {
+		for _, path := range []string{
+			l.Older(), l.Kept(), l.openMark(), l.trimmedMark(), l.temporary(), l.temporary() + OlderExt, string(l),
+		} {
 			errs = append(errs, unlessMissing(os.Remove(path)))
 		}
 		return errors.Join(errs...)
 	})
 }
 
-// locked calls f while no other process changes the links in the log's directory.
-func (l Log) locked(f func() error) error {
+// Locked calls f while no other process changes the links in the log's directory.
+func (l Log) Locked(f func() error) error {
 	dir, err := os.Open(filepath.Dir(string(l)))
 	if err != nil {
 		return err
@@ -225,7 +249,7 @@ func (l Log) link(file, name string) error {
 		return nil
 	}
 	_ = os.Remove(l.temporary()) // left by a crash
-	if err := os.Link(file, l.temporary()); err != nil {
+	if err := hardLink(file, l.temporary()); err != nil {
 		return err
 	}
 	return os.Rename(l.temporary(), name)

@@ -108,15 +108,24 @@ func (s *files) openPair() (older, newest *file, err error) {
 
 // tryPair prefers Docker's names, because the hard links follow a rotation later.
 func (s *files) tryPair() (older, newest *file, err error) {
-	// The last name is for a VM's log in the middle of a rotation.
-	if newest, err = openFirst(s.engine, s.log.Kept(), string(s.log), s.log.Older()); err != nil {
+	older, newest, err = openBoth([]string{s.engine}, s.engine+logfiles.OlderExt, s.log.Older())
+	if !errors.Is(err, fs.ErrNotExist) {
+		return older, newest, err
+	}
+	err = s.log.Locked(func() (err error) { // the two links move one after the other
+		// The last name is for a VM's log in the middle of a rotation.
+		older, newest, err = openBoth([]string{s.log.Kept(), string(s.log), s.log.Older()}, s.log.Older())
+		return err
+	})
+	return older, newest, err
+}
+
+// openBoth opens the first file of each list that exists. The older one may be missing.
+func openBoth(newestNames []string, olderNames ...string) (older, newest *file, err error) {
+	if newest, err = openFirst(newestNames...); err != nil {
 		return nil, nil, err
 	}
-	names := []string{s.log.Older()}
-	if newest.Name() == s.engine {
-		names = []string{s.engine + logfiles.OlderExt, s.log.Older()}
-	}
-	if older, err = openFirst(names...); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if older, err = openFirst(olderNames...); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		newest.close()
 		return nil, nil, err
 	}
