@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/interrupt"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/logging"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/gpuhold"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/inherited"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeper"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/keeperapi"
@@ -56,6 +57,8 @@ func run(args []string) error {
 		return agent.ListVolumes(os.Stdout)
 	case len(args) == 2 && args[0] == keeperapi.Command: // the allocation is for the reader of ps
 		return keeper.Run()
+	case len(args) == 2 && args[0] == gpuhold.Command:
+		return gpuhold.ListAllowed(args[1], os.Stdout)
 	case len(args) == 3 && args[0] == gvisor.NetworkCommand:
 		return vmnet.ConnectSandbox(args[1], args[2])
 	}

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"strings"
 	"time"
 
@@ -17,8 +18,8 @@ import (
 // dockerIDLength tells the ID of a container from that of a VM.
 const dockerIDLength = 64
 
-// adoptClaims locks the claims of the running containers, because an older runtime may have started them without a
-// lock. If Docker does not answer, it continues in the background.
+// adoptClaims locks the claims and GPUs of the running containers, because an older runtime may have started them
+// without a lock. If Docker does not answer, it continues in the background.
 func (r *runs) adoptClaims(ctx context.Context) {
 	allocations := map[string]string{} // by Docker ID
 	r.mu.Lock()
@@ -66,5 +67,5 @@ func (r *runs) adoptClaimsOf(ctx context.Context, id, allocation string) error {
 	}
 	holder := claimlock.Container(&want, allocation, binds, c.Config.Env)
 	holder.PID = c.State.Pid
-	return claimlock.System.Adopt(holder)
+	return errors.Join(claimlock.System.Adopt(holder), adoptGPUs(holder, id, c.Name, &want, c.Config.Env))
 }

@@ -23,10 +23,11 @@ const sigterm = "15"
 // the given time.
 func (r *runs) followDocker(ctx context.Context, since time.Time) {
 	filters := make(client.Filters).Add("type", string(events.ContainerEventType)).
-		Add("event", string(events.ActionDie), string(events.ActionKill))
+		Add("event", string(events.ActionStart), string(events.ActionDie), string(events.ActionKill))
+	gpus := &endingGPUs{docker: r.Docker, signalled: map[string]string{}}
 	for ctx.Err() == nil {
 		stream := r.Docker.Events(ctx, client.EventsListOptions{Since: strconv.FormatInt(since.Unix(), 10), Filters: filters})
-		err := r.readEvents(ctx, stream, &since)
+		err := r.readEvents(ctx, stream, &since, gpus)
 		if ctx.Err() == nil {
 			r.Log.Warn("watching Docker events failed, retrying", "error", err)
 			timeutil.Sleep(ctx, time.Second)
@@ -34,7 +35,7 @@ func (r *runs) followDocker(ctx context.Context, since time.Time) {
 	}
 }
 
-func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since *time.Time) error {
+func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since *time.Time, gpus *endingGPUs) error {
 	for {
 		select {
 		case e := <-stream.Messages:
@@ -44,6 +45,9 @@ func (r *runs) readEvents(ctx context.Context, stream client.EventsResult, since
 			}
 			if code, err := strconv.ParseInt(e.Actor.Attributes["exitCode"], 10, 32); err == nil {
 				r.ended(ctx, e.Actor.Attributes["name"], e.Actor.ID, int32(code))
+			}
+			if err := gpus.observe(ctx, e); err != nil {
+				r.Log.Warn("checking the GPUs of an ending pod failed", "error", err)
 			}
 		case err := <-stream.Err:
 			return err

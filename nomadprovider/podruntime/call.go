@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/gpuhold"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/standin"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/ocilog"
@@ -44,8 +45,8 @@ type call struct {
 	disconnected bool
 	// dockerCgroup is the container's cgroupsPath before [call.joinPodCgroup] has changed it, or empty.
 	dockerCgroup string
-	// unlockClaims undoes [call.lockClaims]. It is nil before that.
-	unlockClaims func()
+	// unlockClaims undoes [call.lockClaims], and unlockGPUs [call.lockGPUs]. They are nil before that.
+	unlockClaims, unlockGPUs func()
 }
 
 // flags are the global and per-command flags of runc that take a value.
@@ -117,6 +118,11 @@ func Run(args []string) error {
 		os.Exit(runtimespec.StartErrorCode)
 	case len(args) == 2 && args[0] == waitCommand:
 		wait(args[1])
+	case len(args) == 2 && args[0] == gpuhold.Command:
+		if err := gpuhold.ListAllowed(args[1], os.Stdout); err != nil {
+			return err
+		}
+		os.Exit(0)
 	case slices.Equal(args, []string{standin.Command}):
 		os.Exit(standin.Run())
 	case slices.Equal(args, []string{standin.HoldCommand}):

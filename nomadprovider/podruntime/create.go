@@ -238,6 +238,9 @@ func (c *call) createProgram(d draft) error {
 	if mounts, err = orderGPUs(d, mounts); err != nil {
 		return err
 	}
+	if err := c.lockGPUs(d); err != nil {
+		return err
+	}
 	if err := errors.Join(
 		spec.set("process", process), spec.set("mounts", mounts), join(spec, "ipc", pod.ipcNamespace()),
 		pod.joinPinned(spec),

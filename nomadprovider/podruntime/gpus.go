@@ -3,10 +3,14 @@ package podruntime
 import (
 	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/claimlock"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/gpuhold"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/runcpath"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
@@ -18,14 +22,10 @@ func hasGPU(process object, want *runtimespec.Container) bool {
 	if want != nil {
 		return want.GPU || want.HeldGPUs > 0
 	}
-	// Containers that are not part of a pod can also use this runtime. For them, look for the IDs of GPUs or slices in
-	// NVIDIA_VISIBLE_DEVICES. Ignore the value "all", because many images set it by default.
+	// Containers that are not part of a pod can also use this runtime.
 	var env []string
 	_ = process.get("env", &env) // cannot fail: this value was decoded before
-	return slices.ContainsFunc(env, func(v string) bool {
-		ids, named := strings.CutPrefix(v, runtimespec.VisibleDevices+"=")
-		return named && (strings.HasPrefix(ids, "GPU-") || strings.HasPrefix(ids, "MIG-"))
-	})
+	return len(gpuhold.Named(env)) > 0
 }
 
 // deviceVariables are the prefixes of the other variables for which NVIDIA's runtime adds devices.
@@ -56,4 +56,38 @@ func orderGPUs(d draft, mounts []mount) ([]mount, error) {
 	return slices.DeleteFunc(mounts, func(m mount) bool {
 		return filepath.Clean(m.Source) == "/dev/null" && strings.HasPrefix(filepath.Clean(m.Destination), deviceMounts)
 	}), errors.Join(err, d.process.set("env", env))
+}
+
+// lockGPUs locks the GPUs that a process orders, for as long as its container exists. It fails if another pod or a
+// Nomad job still has one of them.
+func (c *call) lockGPUs(d draft) error {
+	var env []string
+	if err := d.process.get("env", &env); err != nil || !hasGPU(d.process, d.want) {
+		return err
+	}
+	ids := gpuhold.Named(env)
+	if err := gpuhold.Unused(d.logs.DataRoot, ids); err != nil {
+		return err
+	}
+	holder := claimlock.Holder{Allocation: filepath.Base(d.logs.Allocation), Log: d.want.Log, Bundle: c.bundle}
+	var err error
+	c.unlockGPUs, err = claimlock.GPUs.Acquire(holder, ids)
+	return err
+}
+
+// created makes the GPUs of a container outlast a resize.
+func (c inRunc) created(string) error {
+	if c.next != runcpath.NVIDIA {
+		return nil
+	}
+	pid, err := readPID(c.pidFile)
+	if err == nil {
+		err = gpuhold.TellSystemd(c.id, pid)
+	}
+	if err == nil {
+		return nil
+	}
+	runc, missing := runcpath.Find("runc")
+	args := slices.Concat(c.args[:slices.Index(c.args, c.command)], []string{"delete", "--force", c.id})
+	return errors.Join(err, missing, exec.Command(runc, args...).Run())
 }

@@ -35,6 +35,9 @@ func (c *call) refuse(name, allocationDir string, want *runtimespec.Container, r
 	if c.unlockClaims != nil {
 		c.unlockClaims()
 	}
+	if c.unlockGPUs != nil {
+		c.unlockGPUs()
+	}
 	run, err := podruns.System.Read(name)
 	if err != nil {
 		return err

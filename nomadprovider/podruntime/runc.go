@@ -66,6 +66,5 @@ func (inRunc) sleeperSign(pidFile string) string {
 
 func (inRunc) admit(draft, *pod) error         { return nil }
 func (inRunc) keepStateInMemory() error        { return nil }
-func (inRunc) created(string) error            { return nil }
 func (inRunc) prepareExec()                    {}
 func (inRunc) sleeperMounts() ([]mount, error) { return nil, nil }

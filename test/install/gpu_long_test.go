@@ -36,6 +36,7 @@ func TestGPUs(t *testing.T) {
 		{"story", func(t *testing.T) { s.testGPUStory(t, 9) }}, {"page", s.testPage}, {"figures", s.testFigures},
 		{"shares", s.testShares}, {"restarts", s.testRestarts}, {"waiting", s.testWaiting}, {"no home", s.testNoHome},
 		{"rival", s.testRival}, {"lost device", s.testLostDevice}, {"readiness", s.testReadiness},
+		{"restore", s.testRestore},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			defer testbed.KeepEvidence(t)
@@ -320,4 +321,49 @@ func (s gpuSite) testPools(t *testing.T) {
 	must(t, s.Stop(t.Context(), m.Nomad()))
 	must(t, s.Start(t.Context(), m.Nomad()))
 	s.expect(t, "kubectl -n rented exec new-0 -- nvidia-smi", "^GPU-a100-0$")
+}
+
+// testRestore lets Nomad forget the holder of the A100, which then ignores its signal. Nomad gives the device to another.
+func (s gpuSite) testRestore(t *testing.T) {
+	m := s.Machines()[1]
+	forget := func(start func()) {
+		s.expect(t, offers, allFree)
+		s.sh(t, "rm -f backup.snap; nomad operator snapshot save backup.snap")
+		start()
+		s.sh(t, "nomad operator snapshot restore backup.snap; nomad-kubelet nomad-setup --apply")
+		for _, m := range s.Machines() {
+			must(t, s.Stop(t.Context(), m.Nomad()))
+			must(t, s.Start(t.Context(), m.Nomad()))
+		}
+	}
+	const stubborn = `trap "" TERM; exec hold-gpus`
+	startPod := func(name string) {
+		s.createPod(t, "own", name, strings.NewReplacer("Seconds: 5", "Seconds: 3600", "exec hold-gpus", stubborn).
+			Replace(gpuPod(oneGPU, onA100)))
+		s.expect(t, "kubectl -n own exec "+name+" -- nvidia-smi", "^GPU-a100-0$")
+	}
+	waits := func(holder string) {
+		s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
+		s.expect(t, "kubectl -n own get pod next -o jsonpath={..message}", "GPU-a100-0 is still in use by "+holder)
+		s.sh(t, "export DOCKER_HOST="+m.DockerHost()+`; for c in $(docker ps -q); do
+			docker exec $c sh -c 'ls /run/gpus && touch /tmp/done' && break
+		done`)
+		s.expect(t, "kubectl -n own exec next -- nvidia-smi", "^GPU-a100-0$")
+		s.sh(t, "kubectl -n own delete pods --all")
+		s.holders(t)
+	}
+
+	forget(func() { startPod("first") })
+	waits("pod own/first")
+
+	forget(func() {
+		s.submitGPUJob(t, "named", a100, "", `"1s"`, `"1h"`, `"hold-gpus", `, `"sh", "-c", "trap '' TERM; exec hold-gpus $0", `)
+		s.deviceOfJob(t, "named")
+	})
+	waits("Nomad allocation")
+
+	forget(func() { startPod("second") })
+	s.runGPUJob(t, "whole", a100, "")
+	s.expect(t, "kubectl -n own get pod second -o jsonpath={.status.phase}", "^Failed$")
+	s.shOn(t, m, "truncate -s 0 /var/lib/gpus/*") // the kill follows the start of the job
 }

@@ -46,9 +46,10 @@ func gpusOf(m *devcluster.Machine) []gpuModel {
 }
 
 // driverFiles are mounted into each container with a device. That also gets a file of each device in /run/gpus, to which
-// hold-gpus keeps adding the holder's name.
+// hold-gpus keeps adding the holder's name. The devices have NVIDIA's numbers, which Docker denies by default. Without a
+// driver, an open that the cgroup allows fails for another reason.
 var driverFiles = map[string]string{
-	"nvidia-smi": "#!/bin/sh\nls /run/gpus\n",
+	"nvidia-smi": "#!/bin/sh\n! head -c1 /dev/nvidia* 2>&1 | grep 'not permitted\\|No such file' && ls /run/gpus\n",
 	"hold-gpus": "#!/bin/sh\ntrap 'exit 143' TERM\nuntil [ -e /tmp/done ]; do\n" +
 		"for f in /run/gpus/*; do echo $1 >>$f; done; sleep 0.5\ndone\n",
 }
@@ -69,9 +70,11 @@ func (s gpuSite) writeCDI(t *testing.T, m *devcluster.Machine, models []gpuModel
 	for _, model := range models {
 		for _, id := range model.IDs {
 			n := len(devices)
-			s.shOn(t, m, fmt.Sprintf("touch %[1]s; chmod 666 %[1]s", "/var/lib/gpus/"+id))
+			node := fmt.Sprint("/opt/driver/nvidia", n)
+			s.shOn(t, m, fmt.Sprintf("touch %[1]s; chmod 666 %[1]s; rm -f %[2]s; mknod -m 666 %[2]s c 195 %[3]d",
+				"/var/lib/gpus/"+id, node, n))
 			devices = append(devices, object{"name": id, "containerEdits": object{
-				"deviceNodes": []object{{"path": fmt.Sprint("/dev/nvidia", n), "hostPath": "/dev/zero"}},
+				"deviceNodes": []object{{"path": fmt.Sprint("/dev/nvidia", n), "hostPath": node}},
 				"mounts":      []object{mount("/var/lib/gpus/"+id, "/run/gpus/"+id)},
 			}})
 		}
@@ -132,10 +135,11 @@ func (s gpuSite) runGPUJob(t *testing.T, name, model, runtime string) string {
 	return s.deviceOfJob(t, name)
 }
 
-func (s gpuSite) submitGPUJob(t *testing.T, name, model, runtime string) {
+// submitGPUJob submits a job of the user. changes are pairs of a text in its file and the replacement.
+func (s gpuSite) submitGPUJob(t *testing.T, name, model, runtime string, changes ...string) {
 	text, err := os.ReadFile(s.chart("gpu.nomad.hcl"))
 	must(t, err)
-	job := strings.NewReplacer("NAME", name, "MODEL", model, "RUNTIME", runtime).Replace(string(text))
+	job := strings.NewReplacer(append(changes, "NAME", name, "MODEL", model, "RUNTIME", runtime)...).Replace(string(text))
 	s.sh(t, "nomad job run -detach - <<'END'\n"+job+"END")
 }
 

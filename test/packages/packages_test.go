@@ -93,30 +93,25 @@ type client struct {
 	format
 }
 
-func TestPackages(t *testing.T) {
+// newMachine boots a machine that has the packages in /share.
+func newMachine(t *testing.T) (shell, *testbed.Slot) {
 	prerequisites(t)
 	dir := t.TempDir()
 	busybox, err := devcluster.StaticBusybox()
 	must(t, err)
 	here.run(t, fmt.Sprintf(`share=%s/share; mkdir -p $share/old; cd %s
-		cp %s $share/old; cp nomad runsc %s %s ../deploy/nomad/client.hcl $share
+		cp %s $share/old; cp -rL nomad runsc nvidia %s %s ../deploy/nomad/client.hcl $share
 		cd $share; cp -al old new; rm new/nomad-kubelet-runtime
 		echo changed | cat old/nomad-kubelet-runtime - >new/nomad-kubelet-runtime`,
-		dir, testbed.Bin, programs, busybox, testdata("services.sh")))
+		dir, testbed.Bin, programs, busybox, testdata("*.sh")))
 	pack(t, "v0.1.0", dir+"/share/old")
 	pack(t, "v0.2.0", dir+"/share/new")
 	slot := testbed.Reserve(t)
-	m := boot(t, slot, dir)
-	step := func(name string, test func(client, *testing.T)) {
-		for _, f := range formats {
-			if !t.Run(name+"/"+f.name, func(t *testing.T) { test(client{m, f}, t) }) {
-				t.FailNow()
-			}
-		}
-	}
-	step("before Nomad and Docker", client.testEarly)
-	step("after the archive", client.testTakeOver)
+	return boot(t, slot, dir), slot
+}
 
+// startCluster makes the machine the only client of a new cluster.
+func startCluster(t *testing.T, m shell, slot *testbed.Slot) {
 	m.run(t, fmt.Sprintf("sh /share/services.sh %s:%d", slot.Host, slot.Ports.NomadRPC))
 	c := slot.Up(t, devcluster.Options{
 		NoDocker: true, Out: t.Output(), ClientHCL: "# The machine is the only client.",
@@ -131,6 +126,21 @@ func TestPackages(t *testing.T) {
 	t.Setenv("NOMAD_TOKEN", here.run(t, "cat "+c.ManagementTokenFile()))
 	// NOMAD_ADDR is a loopback address. Later runs need no flag.
 	here.run(t, fmt.Sprintf("%s --pod-nomad-address http://%s:%d", nomadSetup, slot.Host, slot.Ports.NomadHTTP))
+}
+
+func TestPackages(t *testing.T) {
+	m, slot := newMachine(t)
+	step := func(name string, test func(client, *testing.T)) {
+		for _, f := range formats {
+			if !t.Run(name+"/"+f.name, func(t *testing.T) { test(client{m, f}, t) }) {
+				t.FailNow()
+			}
+		}
+	}
+	step("before Nomad and Docker", client.testEarly)
+	step("after the archive", client.testTakeOver)
+
+	startCluster(t, m, slot)
 	step("with pods", client.testWithPods)
 	// Each round has started the pod once, with the same volume.
 	m.want(t, "cat "+diary+" | wc -l", fmt.Sprintf("^%d$", len(formats)))

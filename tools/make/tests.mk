@@ -198,7 +198,7 @@ test-kvm: programs network-programs bin/runsc bin/docker-29/runc ## Test VMs wit
 	$(call lanes,host,$@) -timeout 60m -v
 
 .PHONY: test-packages
-test-packages: programs bin/runsc ## Test the .deb and the .rpm on a client with systemd (as root, not in CI)
+test-packages: programs bin/runsc gpu-programs ## Test the .deb, the .rpm and GPUs on a client with systemd (as root, not in CI)
 	$(call lanes,packages,default)
 
 .PHONY: test-cloud-init
