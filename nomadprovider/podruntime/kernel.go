@@ -34,6 +34,9 @@ const (
 	removeLimit = 20 * time.Second
 	// endLimit is how long its processes then get to end.
 	endLimit = 5 * time.Second
+	// hurryAfter is when a kernel that boots, starts a container or removes one gets an ordinary CPU weight for the rest
+	// of that. With the weight of a pod without requests, it would miss the limits beside busy pods.
+	hurryAfter = time.Second
 )
 
 // What the stand-ins of a container and of all its commands need.
@@ -191,7 +194,18 @@ func (c *inKernel) ask(
 	if conn, err = k.Ask(r, files...); err != nil {
 		return conn, reply, fmt.Errorf("%w: %s", errLost, k.Cause())
 	}
+	var hurried time.Duration
+	defer func() {
+		if hurried > 0 {
+			c.warn(k.Cgroup().Relax())
+		}
+	}()
 	for begun := time.Now(); ; {
+		// A command is the pod's own work. Another call can have relaxed the weight.
+		if waited := time.Since(begun); r.ID == c.id && waited > hurried+hurryAfter {
+			hurried = waited
+			c.warn(k.Cgroup().Hurry())
+		}
 		_ = conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // Get reports a closed socket
 		switch _, err = conn.Get(&reply); {
 		case err == nil:

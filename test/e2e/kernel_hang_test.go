@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"runtime"
 	"strconv"
 	"testing"
 
@@ -45,4 +46,25 @@ func TestKernelStartsTooSlowly(t *testing.T) {
 	p = create(t, kube, namespace(t, kube), p)
 	awaitWithoutStart(t, p, phase(corev1.PodFailed))
 	awaitEventWith(t, kube, p, "Failed", "resources.limits.cpu")
+}
+
+// A pod without requests has the smallest CPU weight. Beside busy pods, its kernel still restarts a container in time.
+//
+//test:lane test-vm-pods
+func TestKernelRestartsBesideBusyPods(t *testing.T) {
+	ns := namespace(t, kube)
+	spin := fmt.Sprintf("for i in $(seq %d); do while :; do :; done & done; %s", 2*runtime.NumCPU(), idle)
+	busy := pod("busy", `until [ -e /tmp/go ]; do sleep 1; done; `+spin, sandboxed, resources(amounts("500m", "64Mi"), nil))
+	busy = await(t, kube, create(t, kube, ns, busy), kernelStart, "ready", ready)
+	p := pod("p", `echo >>/dev/shm/starts; [ $(wc -l </dev/shm/starts) -gt 3 ] || exit 1; `+idle, ownKernel)
+	p.Spec.RestartPolicy = corev1.RestartPolicyAlways
+	p = await(t, kube, create(t, kube, ns, p), kernelStart, "in its last back-off", func(p *corev1.Pod) bool {
+		return restarted(2)(p) && status(p, "c").State.Running == nil
+	})
+	kernel := keeperOf(t, p)
+	shellIn(t, busy, "touch /tmp/go")
+	await(t, kube, p, kernelStart, "ready", func(p *corev1.Pod) bool { return restarted(3)(p) && ready(p) || kernel.Ended() })
+	if kernel.Ended() {
+		t.Fatalf("the pod has lost its kernel: %s", kernel.Cause())
+	}
 }

@@ -21,7 +21,8 @@
 //
 // # Limits
 //
-// The pod's CPU limit begins after the boot. The keeper ends if the kernel takes longer than this:
+// The pod's CPU limit begins after the boot. While the runtime waits for the boot, or for the start or the removal of a
+// container, the kernel has at least an ordinary CPU weight. The keeper ends if the kernel takes longer than this:
 //   - 5 minutes for the boot
 //   - 1 minute each for the creation of a container, its start, and a ping, which the keeper sends every 20 seconds
 //   - 20 seconds for the removal of a container

@@ -190,7 +190,7 @@ func (c VM) Set(l vmlimits.Limits) error {
 		if !p.V2 {
 			const withSwap = "memory.memsw.limit_in_bytes" // never below the other limit
 			if l.CPUShares > 0 {
-				err = errors.Join(err, put(cpu, "cpu.shares", l.CPUShares))
+				err = errors.Join(err, p.setWeight(l.CPUShares))
 			}
 			return errors.Join(err, put(cpu, "cpu.cfs_period_us", Period),
 				put(cpu, "cpu.cfs_quota_us", limit(l.CPULimit > 0, Quota(l.CPULimit), "-1")),
@@ -198,11 +198,7 @@ func (c VM) Set(l vmlimits.Limits) error {
 				putSwap(memory, withSwap, l.MemoryLimit))
 		}
 		if l.CPUShares > 0 {
-			w := weight(l.CPUShares)
-			err = errors.Join(err, put(cpu, "cpu.weight", w))
-			if len(p.Own) > 0 { // this level competes with the containers
-				err = errors.Join(err, put(filepath.Dir(cpu), "cpu.weight", w))
-			}
+			err = errors.Join(err, p.setWeight(weight(l.CPUShares)))
 		}
 		quota := fmt.Sprint(limit(l.CPULimit > 0, Quota(l.CPULimit), "max"), " ", Period)
 		return errors.Join(err, put(cpu, "cpu.max", quota), put(memory, "memory.max", l.MemoryLimit),
@@ -271,7 +267,7 @@ func (c VM) Remove() error {
 		if p.V2 && len(dirs) > 0 {
 			dirs = append(dirs, filepath.Dir(dirs[0]))
 		}
-		for _, dir := range append(dirs, c.file()) {
+		for _, dir := range append(dirs, c.ownWeight(), c.file()) {
 			if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
