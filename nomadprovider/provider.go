@@ -191,7 +191,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 		Recorder: podRecorder, Clock: clock.RealClock{}, Log: p.Log.Named("pods"),
 		OrphanGuard: p.Config.OrphanGuard.Duration, Workers: workers, APIServer: serverVersion,
 		Fleet: machines, Disks: agentConns.Disks, Refused: refused, Ledger: ledger, Config: p.Config, Caches: shared,
-		WentBack: t.restart, Room: rooms,
+		WentBack: t.restart, Room: rooms, KeepLogs: agents.KeepLogs(agentConns),
 	})
 	p.controller.Store(ctrl)
 	defer p.controller.Store(nil)
@@ -238,7 +238,7 @@ func (p *Provider) lead(ctx context.Context, t term) error {
 		o.Config, o.NodeIP, o.Port = p.Config.Kubelet, p.NodeIP, p.Config.Kubelet.Port+i
 		o.Kube, o.AsNode, o.Agents, o.Log = p.Kube, p.AsNode[vn.Name], agentConns, p.Log.Named("kubelet")
 		o.HostNetwork, o.Certificate = vn.Network == translate.NetworkHost, t.certificates[vn.Name]
-		o.Direct = agentConns.Direct
+		o.Direct, o.LogClient = agentConns.Direct, ctrl.LogClient
 		for _, other := range v.views[1:] {
 			o.Others = append(o.Others, other.kubeletOptions(ctrl, agentConns, p.Log))
 		}

@@ -20,10 +20,6 @@ func (b *builder) dockerTask(c *container) {
 		b.pull(c)
 		b.command(c)
 	}
-	// kubectl logs reads the files of this log driver. The sizes are a kubelet's 50 MB in all.
-	c.config["logging"] = []map[string]any{{
-		"type": "json-file", "config": []map[string]any{{"max-file": "2", "max-size": "25m"}},
-	}}
 	// Disable the image's health check, because a kubelet ignores it.
 	c.config["healthchecks"] = []map[string]any{{"disable": true}}
 	if c.WorkingDir != "" {

@@ -33,7 +33,7 @@ func TestJobsWithInputs(t *testing.T) {
 				}
 				config, _ := json.Marshal(task.Config)
 				if len(task.Templates) > 0 || len(task.Env) != 1 || strings.Contains(string(config), `"pid_mode":"container`) ||
-					!strings.Contains(string(config), "json-file") || res.Files.Containers[i].Task != task.Name {
+					!strings.Contains(string(config), `"type":"local"`) || res.Files.Containers[i].Task != task.Name {
 					t.Errorf("task %s has the environment %v, and the configuration %s", task.Name, task.Env, config)
 				}
 			}

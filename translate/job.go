@@ -331,6 +331,9 @@ func (b *builder) finishTask(c *container) {
 			c.config[k] = b.runtime.Config[k]
 		}
 	}
+	if b.runtime.Driver == DriverDocker {
+		c.config["logging"], _ = logging(b.runtime.Config["logging"], &b.in.Node)
+	}
 	if len(c.config) > 0 {
 		c.task.Config = c.config
 	}

@@ -81,7 +81,7 @@ func TestWhoMakesTheNetwork(t *testing.T) {
 				t.Errorf("got the mode %s, the task %v and the metadata %v, want %s", mode, group.Tasks[0].Config, result.Job.Meta, c.mode)
 			}
 			if in.Node.Agent == agentversion.Current {
-				agent = ">= 8"
+				agent = ">= 9"
 			}
 			pod.Spec.HostUsers = new(false)
 			in.Layout = Layout(pod, &in.Node)

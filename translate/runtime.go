@@ -71,7 +71,9 @@ func (b *builder) logName(c *container) string {
 // requireAgent constrains the job to clients whose agent knows its layout.
 func (b *builder) requireAgent() {
 	versions := ">= " + strconv.Itoa(OldestAgent)
-	if b.resolver != "" {
+	if _, local := logging(b.runtime.Config["logging"], &b.in.Node); local && b.runtime.Driver == DriverDocker {
+		versions = ">= " + strconv.Itoa(agentversion.LocalLogs)
+	} else if b.resolver != "" {
 		versions = ">= " + strconv.Itoa(agentversion.Resolver)
 	} else if b.machine != nil && (b.pod.Annotations[AnnotationVMOnStop] == vmOnRequest || b.pod.Annotations[vmlan.Name] != "" ||
 		b.machine.Image != nil && vmupload.Is(b.machine.Image.Source)) {

@@ -13,8 +13,8 @@ client {
   # The maximum of a pod's terminationGracePeriodSeconds. The default is 30 seconds.
   max_kill_timeout = "1h"
 
-  # If a client has more allocations than this, it deletes finished ones at once, with the logs
-  # of completed pods. The default of 50 is less than the usual number of pods on a node.
+  # If a client has more allocations than this, it deletes finished ones at once, with the records
+  # of how their containers have ended. The default of 50 is less than the usual number of pods.
   gc_max_allocs = 1000
 
   # The client also deletes finished allocations if more than this percentage of the disk or of

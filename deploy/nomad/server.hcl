@@ -9,9 +9,6 @@ server {
   # default of 100 events is reached within a second.
   event_buffer_size = 20000
 
-  # `kubectl logs` works for a completed pod until Nomad deletes its job. The default is 4 hours.
-  job_gc_threshold = "24h"
-
   default_scheduler_config {
     # Pods reserve their memory request, not their limit, and VMs get extra memory for qemu.
     # Nomad reads this setting only when the cluster is created. In an existing cluster, run:

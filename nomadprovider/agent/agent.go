@@ -34,6 +34,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/imageapi"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/keptlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/kvmtest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/readiness"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/registrylogin"
@@ -207,6 +208,7 @@ func (a *Agent) handler() http.Handler {
 	mux.HandleFunc("GET "+kvmtest.OutputPath, kvmTestOutput(a.Allocations))
 	mux.HandleFunc("POST "+agentapi.DialPath, a.serveDial)
 	mux.HandleFunc("POST "+agentapi.LogsPath, a.serveLog)
+	mux.HandleFunc("POST "+keptlogs.Path, serveKeptLogs(a.Logs, a.Allocations))
 	mux.HandleFunc("PUT "+agentapi.VolumesPath, a.writeVolumes)
 	mux.HandleFunc("PUT "+agentapi.StoragePath, a.serveStorage)
 	mux.HandleFunc("DELETE "+agentapi.StoragePath, a.serveStorage)

@@ -18,7 +18,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
 )
 
-// clean deletes the logs and other files of an allocation when Nomad removes its directory.
+// clean deletes the files of an allocation when Nomad removes its directory, except the logs that the leader keeps.
 func (a *Agent) clean(ctx context.Context) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {

@@ -248,8 +248,8 @@ func (a *Agent) disks(ctx context.Context, containers bool) (d agentapi.Disks, e
 			return d, fmt.Errorf("reach Docker: %w", err)
 		}
 		d.Containers = a.runs.measureAll(ctx)
-		// The logs of a pod that was just evicted must not cause the next eviction.
-		if err := a.Logs.Clean(); err != nil {
+		// Only disk pressure leads here. The logs of finished and evicted pods must not cause the next eviction.
+		if err := a.Logs.Reclaim(a.Allocations); err != nil {
 			a.Log.Warn("deleting logs failed", "error", err)
 		}
 	}

@@ -60,7 +60,7 @@ func (m *diskMeter) measurePod(ctx context.Context, containers map[string]podrun
 		tasks[run.Allocation] = append(tasks[run.Allocation], task)
 		before := m.total
 		m.tree(ctx, filepath.Join(run.Allocation, task))
-		m.tree(ctx, logDir(run), dockersLogFiles(run)...)
+		m.tree(ctx, logDir(run), append(dockersLogFiles(run), m.logCopies(run)...)...)
 		if run.Running() {
 			m.container(ctx, run.ID)
 		}
@@ -83,7 +83,7 @@ func isVM(name string, run podruns.Run) bool {
 	return exists(filepath.Join(run.Allocation, task, vmConfigFile))
 }
 
-func logDir(run podruns.Run) string { return filepath.Join(string(podlogs.System), run.Log) }
+func logDir(run podruns.Run) string { return podlogs.System.Path(run.Log) }
 
 // dockersLogFiles returns the entries of [logDir] that count as files of the running container.
 func dockersLogFiles(run podruns.Run) []string {
@@ -92,6 +92,20 @@ func dockersLogFiles(run podruns.Run) []string {
 		return nil
 	}
 	return []string{filepath.Base(logfiles.Log(path).Kept()), filepath.Base(logfiles.Log(path).Older())}
+}
+
+// logCopies returns the entries of [logDir] that do not count. The copies for log agents are ours, so they count for no
+// limit. But an eviction frees them.
+func (m *diskMeter) logCopies(run podruns.Run) (names []string) {
+	if m.processes != nil {
+		return nil
+	}
+	for _, l := range logsOf(run.Log) {
+		for _, path := range l.CopyFiles() {
+			names = append(names, filepath.Base(path))
+		}
+	}
+	return names
 }
 
 // vm measures the disks and logs of a VM. Its root disk is as large as its limit, and the guest may fill it. So 1 % and

@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
 
-// keepLogs starts r.logs, which works until ctx ends.
+// keepLogs starts r.logs and r.copies, which work until ctx ends.
 func (r *runs) keepLogs(ctx context.Context) (err error) {
 	r.logs, err = logfiles.NewKeeper(func(log logfiles.Log, err error) {
 		r.Log.Warn("preserving a container's log failed", "log", log, "error", err)
@@ -19,6 +19,7 @@ func (r *runs) keepLogs(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	r.copies = startLogCopies(ctx, r.Allocations, r.Log)
 	go func() {
 		if err := r.logs.Run(ctx); err != nil {
 			r.Log.Error("watching logs failed, a power cut can lose more of them", "error", err)
@@ -34,6 +35,7 @@ func (r *runs) preserve(name string, run podruns.Run) {
 		// An earlier agent may have stopped before it could complete a container's log. A VM has no DockerImage.
 		ended := run.DockerImage != "" && logfiles.Log(log).Engine() == ""
 		r.logs.Add(logfiles.Log(log))
+		r.copies.add(run.Log)
 		if err = fsync.Path(string(podlogs.System)); ended {
 			err = errors.Join(err, logfiles.Log(log).Complete())
 		}

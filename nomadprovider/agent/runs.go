@@ -48,8 +48,9 @@ type runs struct {
 	ctx context.Context // ends with the agent
 	// sandboxes has the namespaces of the pods without a pause container.
 	sandboxes *sandboxes
-	// logs is nil before [runs.begin].
-	logs *logfiles.Keeper
+	// logs and copies are nil before [runs.begin].
+	logs   *logfiles.Keeper
+	copies *logCopies
 	// codesMu is held while the exit codes of a container change.
 	codesMu sync.Mutex
 	// readMu is held while a record file is read and applied, so that an older record never replaces a newer one.

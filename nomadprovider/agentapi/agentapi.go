@@ -91,7 +91,8 @@ const StatusNoImage = http.StatusFailedDependency
 // ContainerParam is the query parameter with the [ContainerName] of a container or a VM.
 const ContainerParam = "dockerName"
 
-// ContainersParam is "true" if a request to [DisksPath] also asks for the usage of all containers.
+// ContainersParam is "true" if a request to [DisksPath] also asks for the usage of all containers. That precedes an
+// eviction, so the agent first deletes the logs whose allocation is gone.
 const ContainersParam = "containers"
 
 // VolumeParam is the query parameter with the name of a PersistentVolume.

@@ -37,7 +37,7 @@ func (d *Doctor) checkClient(ctx context.Context, r *report.Report, c poolClient
 	vmPodRuntime(r, where, c, agent)
 	if err != nil {
 		r.Add(report.Check{Where: where, What: "agent settings", Result: report.Unknown, Found: err.Error(),
-			Breaks: "an outage of Nomad's servers may kill pods, and logs may be deleted early",
+			Breaks: "an outage of Nomad's servers may kill pods",
 			Remedy: "compare the client's configuration with deploy/nomad/client.hcl:\n" +
 				"grep -A4 -E 'nomad_retry|max_kill_timeout|gc_max_allocs|allow_|http_max_conns' /etc/nomad.d/*.hcl"})
 		return

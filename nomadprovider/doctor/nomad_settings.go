@@ -192,7 +192,7 @@ var clientSettings = []setting{
 			}
 			return strconv.FormatInt(n, 10), n >= 500
 		},
-		breaks:     "if the client has more pods than this, the logs of finished pods are deleted at once",
+		breaks:     "if the client has more pods than this, a pod that ends can lose its termination message",
 		remedy:     "set client { gc_max_allocs = 1000 }",
 		sideEffect: "the files of all finished allocations stay longer on the disk",
 	},
@@ -214,19 +214,6 @@ var serverSettings = []setting{
 		remedy:     "set server { event_buffer_size = 20000 }",
 		sideEffect: "the servers use more memory",
 	},
-	{
-		what: "job_gc_threshold", result: report.Warn,
-		read: func(a *agentSelf) (string, bool) {
-			d, ok := a.Config.sub("Server").duration("JobGCThreshold")
-			if !ok {
-				d = 4 * time.Hour
-			}
-			return d.String(), d >= 24*time.Hour
-		},
-		breaks:     "the logs of completed pods are deleted after this time",
-		remedy:     `set server { job_gc_threshold = "24h" }`,
-		sideEffect: "Nomad keeps all finished jobs longer",
-	},
 	connectionLimit,
 }
 
@@ -239,7 +226,7 @@ func (d *Doctor) server(ctx context.Context, r *report.Report) {
 	where := "agent " + d.Nomad.Address()
 	if err != nil {
 		r.Add(report.Check{Where: where, What: "server settings", Result: report.Unknown, Found: err.Error(),
-			Breaks: "pods may start slowly, and the logs of completed pods may be deleted early",
+			Breaks: "pods may start slowly",
 			Remedy: "compare the configuration of the Nomad servers with deploy/nomad/server.hcl"})
 		return
 	}

@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -89,8 +90,12 @@ func (s *Server) containerLogs(w http.ResponseWriter, r *http.Request) {
 
 // sendLog copies the log from the agent on the pod's client to the response.
 func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o corev1.PodLogOptions) {
+	if t.collected && s.o.LogClient != nil {
+		t.client = cmp.Or(s.o.LogClient(r.Context(), t.pod), t.client)
+	}
 	if t.client == "" {
-		failMissingLog(w, fmt.Errorf("the logs of pod %q are gone: Nomad has removed its allocation", t.pod.Name))
+		failMissingLog(w, fmt.Errorf("no connected Nomad client has the logs of pod %q: its client is down or gone, or "+
+			"had the agent of an earlier release", t.pod.Name))
 		return
 	}
 	log, err := s.o.Agents.Log(r.Context(), t.client, agentapi.LogRequest{
@@ -143,8 +148,7 @@ func (s *Server) sendLog(w http.ResponseWriter, r *http.Request, t *target, o co
 // failMissingLog does not answer with 404, whose text the API server replaces by one that says that the pod is missing
 // (k8s.io/apiserver/pkg/registry/generic/rest/response_checker.go).
 func failMissingLog(w http.ResponseWriter, err error) {
-	fail(w, http.StatusBadRequest, fmt.Errorf("%w. Nomad's garbage collection deletes the logs of ended pods: "+
-		`see "Logs are missing" in docs/operate/troubleshooting.md`, err))
+	fail(w, http.StatusBadRequest, fmt.Errorf(`%w. See "Logs are missing" in docs/operate/troubleshooting.md`, err))
 }
 
 // lineWriter notes whether its text ends within a line.
@@ -170,10 +174,16 @@ func (s *Server) logsAvailable(t *target, o *corev1.PodLogOptions) error {
 	if t.runs() {
 		return nil
 	}
-	if t.allocID == "" && t.status != nil && t.status.State.Terminated != nil {
+	if t.allocID == "" && t.status != nil {
 		// Nomad may have removed the job of a finished pod. Take the allocation ID from the container status, so that
 		// the check below does not report "waiting to start".
-		t.allocID = translate.ContainerAlloc(t.status.State.Terminated.ContainerID)
+		for _, ended := range []*corev1.ContainerStateTerminated{
+			t.status.State.Terminated, t.status.LastTerminationState.Terminated,
+		} {
+			if ended != nil {
+				t.allocID = cmp.Or(t.allocID, translate.ContainerAlloc(ended.ContainerID))
+			}
+		}
 	}
 	if t.status == nil || t.allocID == "" {
 		return fmt.Errorf("container %q in pod %q is waiting to start: %s", name, pod, waitingReason(t.status))

@@ -77,7 +77,7 @@ func TestDockerLog(t *testing.T) {
 	}
 	p.alloc = ""
 	p.state(corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ContainerID: "nomad://a1/web"}})
-	if code, body := fetch(t, u); code != http.StatusBadRequest || !strings.Contains(body, "gone") {
+	if code, body := fetch(t, u); code != http.StatusBadRequest || !strings.Contains(body, "no connected") {
 		t.Errorf("without an allocation: %d %q", code, body)
 	}
 }

@@ -97,6 +97,8 @@ type target struct {
 	client, allocID string
 	container       string
 	status          *corev1.ContainerStatus
+	// collected is true if Nomad no longer has the allocation in which the pod has run.
+	collected bool
 	// running is the result of [Options.Running].
 	running map[string]string
 }
@@ -111,6 +113,8 @@ func newTarget(pod *corev1.Pod, alloc *api.Allocation) *target {
 	if alloc != nil {
 		t.client, t.allocID = alloc.NodeID, alloc.ID
 	}
+	ran := translate.AllocID(&pod.Status)
+	t.collected = alloc == nil || ran != "" && ran != alloc.ID
 	return t
 }
 

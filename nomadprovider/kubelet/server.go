@@ -83,6 +83,8 @@ type Options struct {
 	// Running returns the allocation's ID for each container of a pod whose process runs. The pod's status can be late,
 	// and hides a container during its postStart hook. If Running is nil, only the status counts.
 	Running func(*corev1.Pod) map[string]string
+	// LogClient, if set, returns the ID of the client that has the logs of a pod whose allocation is gone, or "".
+	LogClient func(context.Context, *corev1.Pod) string
 	// HostNetwork reports whether all pods use the network of their client.
 	HostNetwork bool
 	// Stats is optional. Without it, /stats/summary does not exist.

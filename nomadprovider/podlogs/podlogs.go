@@ -4,9 +4,9 @@
 // The runtime creates the logs of containers, and the agent creates the logs of VMs. The agent reads and deletes all
 // logs.
 //
-// While a container runs, RUN.log is a symbolic link to Docker's log file. Docker deletes that file together with the
-// container. To keep the log, [End] first replaces the symbolic link with a hard link. Package logfiles describes
-// the other files of a run.
+// While a container runs, its log is a symbolic link to Docker's log file. Docker deletes that file together with the
+// container. To keep the log, [End] first replaces the symbolic link with a hard link. With Docker's driver "local", that
+// log is RUN.bin, and RUN.log is the agent's copy of it. Package logfiles describes the other files of a run.
 //
 // Hard links cannot cross file systems. So the directory for container logs is really in Docker's data-root, and
 // /var/log/pods/NAMESPACE_NAME_UID is a symbolic link to that directory.
@@ -40,7 +40,7 @@ const System Dir = "/var/log/pods"
 const storeName = "nomad-kubelet-logs"
 
 // owner is the name of a symbolic link in a container's log directory. The link points to the directory of the
-// container's allocation. When Nomad has removed that directory, [Dir.Clean] deletes the logs.
+// container's allocation. The logs stay at least until Nomad has removed that directory; see [Dir.Clean].
 const owner = ".allocation"
 
 // started is the name of a file in a container's log directory. It exists if the container has ever started.
@@ -52,6 +52,25 @@ const maxRuns = 2
 // validName matches the names that runtimespec.LogName returns. A name comes from the Nomad job and becomes part of a
 // path. So the pattern must reject names that lead outside the log directory.
 var validName = regexp.MustCompile(`^[a-z0-9-]+_[a-z0-9.-]+_[a-zA-Z0-9-]+/[a-z0-9-]+$`)
+
+// Path returns the directory of a container's logs. A pod's name is cut if a file system could not hold all of it.
+func (d Dir) Path(name string) string { return filepath.Join(string(d), shorten(name)) }
+
+func shorten(name string) string {
+	const longest = 255 // NAME_MAX
+	pod, container, _ := strings.Cut(name, "/")
+	names, uid := splitUID(pod)
+	if over := len(pod) - longest; over > 0 && over < len(names) {
+		return names[:len(names)-over] + "_" + uid + "/" + container
+	}
+	return name
+}
+
+// splitUID splits NAMESPACE_NAME_UID before the UID.
+func splitUID(pod string) (names, uid string) {
+	i := strings.LastIndex(pod, "_")
+	return pod[:max(i, 0)], pod[i+1:]
+}
 
 // Source identifies the container or VM that writes a log.
 type Source struct {
@@ -75,9 +94,9 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 		return "", err
 	}
 	defer unlock()
-	dir := filepath.Join(string(d), name)
+	dir := d.Path(name)
 	if from.DataRoot != "" {
-		stored := filepath.Join(from.DataRoot, storeName, name)
+		stored := filepath.Join(from.DataRoot, storeName, shorten(name))
 		if err := link(filepath.Dir(stored), filepath.Dir(dir)); err != nil {
 			return "", err
 		}
@@ -98,7 +117,7 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 		next = old[len(old)-1] + 1
 	}
 	for _, run := range old[:max(0, len(old)+1-maxRuns)] {
-		if err := logfiles.Log(file(dir, run)).Remove(); err != nil {
+		if err := logOf(dir, run).Remove(); err != nil {
 			return "", err
 		}
 	}
@@ -106,10 +125,14 @@ func (d Dir) Begin(name string, from Source) (path string, err error) {
 	if from.ID == "" {
 		return path, os.WriteFile(path, nil, 0o640)
 	}
-	return path, logfiles.Log(path).Attach(filepath.Join(from.DataRoot, "containers", from.ID, from.ID+engineSuffix))
+	engine := filepath.Join(from.DataRoot, "containers", from.ID, from.ID+engineSuffix)
+	if local := assume.LocalLog(from.DataRoot, from.ID); !missing(os.Stat(filepath.Dir(local))) {
+		path, engine = localFile(dir, next), local
+	}
+	return path, logfiles.Log(path).Attach(engine)
 }
 
-// engineSuffix is the suffix of Docker's log files, which are named CONTAINER_ID-json.log.
+// engineSuffix is the suffix of Docker's log files in JSON, which are named CONTAINER_ID-json.log.
 const engineSuffix = assume.LogSuffix
 
 // End preserves the log of an exited container. It replaces the symbolic link at path with a hard link to Docker's log
@@ -123,15 +146,15 @@ func Start(path string) error {
 	return errors.Join(os.WriteFile(filepath.Join(dir, started), nil, 0o600), fsync.Path(dir))
 }
 
-// Number returns N for a log path that ends in N.log. N is the container's restart count, unless a start has failed.
+// Number returns N for a path from [Dir.Begin]. N is the container's restart count, unless a start has failed.
 func Number(path string) int {
-	n, _ := strconv.Atoi(strings.TrimSuffix(filepath.Base(path), ".log")) // cannot fail for a path from Begin
+	n, _ := number(filepath.Base(path)) // cannot fail for a path from Begin
 	return n
 }
 
 // Started reports whether the container has ever been started, in any allocation.
 func (d Dir) Started(name string) bool {
-	_, err := os.Stat(filepath.Join(string(d), name, started))
+	_, err := os.Stat(filepath.Join(d.Path(name), started))
 	return err == nil
 }
 
@@ -141,7 +164,7 @@ func (d Dir) Find(name string, previous bool) (path, id string, err error) {
 	if !validName.MatchString(name) {
 		return "", "", fmt.Errorf("%q does not name a container of a pod", name)
 	}
-	dir := filepath.Join(string(d), name)
+	dir := d.Path(name)
 	all, err := runs(dir)
 	if err != nil {
 		return "", "", err
@@ -153,60 +176,16 @@ func (d Dir) Find(name string, previous bool) (path, id string, err error) {
 	if i < 0 {
 		return "", "", fmt.Errorf("%s: %w", dir, fs.ErrNotExist)
 	}
-	path = file(dir, all[i])
+	log := logOf(dir, all[i])
+	path = string(log)
 	engine, err := os.Readlink(path)
 	if errors.Is(err, unix.EINVAL) { // not a symbolic link
 		return path, "", nil
 	}
+	if log.Local() {
+		return path, filepath.Base(filepath.Dir(filepath.Dir(engine))), err
+	}
 	return path, strings.TrimSuffix(filepath.Base(engine), engineSuffix), err
-}
-
-// Clean deletes the logs of all allocations that Nomad has removed. It also deletes dangling symbolic links.
-func (d Dir) Clean() error {
-	unlock, err := d.lock()
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	owners, err := filepath.Glob(filepath.Join(string(d), "*", "*", owner))
-	if err != nil {
-		return err
-	}
-	var errs []error
-	for _, o := range owners {
-		if _, err := os.Stat(o); errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, remove(filepath.Dir(o)))
-		}
-	}
-	pods, err := filepath.Glob(filepath.Join(string(d), "*"))
-	if err != nil {
-		return err
-	}
-	for _, pod := range pods {
-		target, err := os.Readlink(pod)
-		if err != nil || filepath.Base(filepath.Dir(target)) != storeName {
-			continue // not a link that Begin created; it may belong to a real kubelet
-		}
-		if _, err := os.Stat(target); errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, os.Remove(pod))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// remove deletes the log directory of a container. It also deletes the pod's directory if no other container is left.
-func remove(dir string) error {
-	if err := os.RemoveAll(dir); err != nil {
-		return err
-	}
-	pod, err := filepath.EvalSymlinks(filepath.Dir(dir))
-	if err != nil {
-		return err
-	}
-	if err := os.Remove(pod); err != nil && !errors.Is(err, unix.ENOTEMPTY) {
-		return err
-	}
-	return nil
 }
 
 // lock prevents other processes from changing the directories until unlock is called.
@@ -239,7 +218,19 @@ func link(target, path string) error {
 
 func file(dir string, run int) string { return filepath.Join(dir, strconv.Itoa(run)+".log") }
 
-// runs returns the number N of each file N.log in dir, in ascending order. Each start of a container gets a new number.
+// logOf returns the log of a run.
+func logOf(dir string, run int) logfiles.Log {
+	if local := localFile(dir, run); !missing(os.Lstat(local)) {
+		return logfiles.Log(local)
+	}
+	return logfiles.Log(file(dir, run))
+}
+
+func localFile(dir string, run int) string {
+	return filepath.Join(dir, strconv.Itoa(run)+logfiles.LocalExt)
+}
+
+// runs returns the numbers of the logs in dir, in ascending order. Each start of a container gets a new number.
 func runs(dir string) ([]int, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -247,12 +238,17 @@ func runs(dir string) ([]int, error) {
 	}
 	var out []int
 	for _, e := range entries {
-		if text, ok := strings.CutSuffix(e.Name(), ".log"); ok {
-			if n, err := strconv.Atoi(text); err == nil {
-				out = append(out, n)
-			}
+		if n, ok := number(e.Name()); ok {
+			out = append(out, n)
 		}
 	}
 	slices.Sort(out)
-	return out, nil
+	return slices.Compact(out), nil
+}
+
+// number returns N for the names N.log and N.bin.
+func number(name string) (n int, ok bool) {
+	ext := filepath.Ext(name)
+	n, err := strconv.Atoi(strings.TrimSuffix(name, ext))
+	return n, err == nil && (ext == ".log" || ext == logfiles.LocalExt)
 }

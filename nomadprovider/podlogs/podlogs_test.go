@@ -20,8 +20,8 @@ type engine struct {
 
 func newEngine(t *testing.T) *engine {
 	e := &engine{t, Dir(filepath.Join(t.TempDir(), "pods")),
-		Source{DataRoot: t.TempDir(), Allocation: filepath.Join(t.TempDir(), "a1")}}
-	e.must(os.Mkdir(e.from.Allocation, 0o755))
+		Source{DataRoot: t.TempDir(), Allocation: filepath.Join(t.TempDir(), "alloc", "a1")}}
+	e.must(os.MkdirAll(e.from.Allocation, 0o755))
 	return e
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/timeutil"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/logkeeper"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
@@ -27,6 +28,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/room"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/keptlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podtime"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agents"
@@ -84,6 +86,8 @@ type Options struct {
 	Room *room.Room
 	// Disks is [agents.Agents.Disks]. Without it, the controller ignores full disks.
 	Disks func(ctx context.Context, client string, containers bool) (agentapi.Disks, error)
+	// KeepLogs is the result of [agents.KeepLogs]. Without it, logs go with their allocations.
+	KeepLogs func(ctx context.Context, client string, r keptlogs.Request) (keptlogs.Answer, error)
 	// Cluster is the ID of the Kubernetes cluster, which is part of each job's ID.
 	Cluster  string
 	Nodes    []Node
@@ -117,6 +121,7 @@ type Controller struct {
 	objects *projection.Objects
 	writer  *projection.Writer
 
+	logs     *logkeeper.Keeper
 	probes   *probeMetrics
 	policies *policywarn.Controller
 	// synced is true after the caches are complete.
@@ -146,6 +151,7 @@ func (c *Controller) Run(ctx context.Context) {
 	defer wg.Wait()
 	defer c.deliverer.transfers.Wait()
 	defer c.queue.ShutDown()
+	defer c.logs.Stop()
 	services := c.Caches.Core().V1().Services().Informer()
 	_, _ = services.AddEventHandler(cache.ResourceEventHandlerFuncs{ // fails only if the informer has stopped
 		AddFunc: c.serviceChanged, UpdateFunc: func(_, x any) { c.serviceChanged(x) }, DeleteFunc: c.serviceChanged,
@@ -187,6 +193,7 @@ func (c *Controller) Run(ctx context.Context) {
 	wg.Go(func() { c.loadLedger(ctx) })
 	wg.Go(func() { c.cleaner.WatchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
+	wg.Go(func() { c.logs.Run(ctx) })
 	warner := &traps.Warner{
 		Finder: traps.Finder{
 			Kube: c.Kube, Ours: func(node string) bool { return c.pods.nodes[node] != nil },

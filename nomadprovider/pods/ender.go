@@ -109,7 +109,7 @@ func (en *ender) removePod(ctx context.Context, p *pass.Pass, last corev1.PodSta
 }
 
 // stopFinished stops the job of a finished pod, including any containers that are left. It does not purge the job,
-// because a purge deletes the logs.
+// because a purge deletes the pod's files, and with an earlier agent its logs.
 func (en *ender) stopFinished(ctx context.Context, p *pass.Pass) error {
 	en.objects.Release(p.Pod.UID)
 	if !p.Registered {

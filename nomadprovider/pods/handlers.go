@@ -88,6 +88,7 @@ func (c *Controller) podDeleted(x any) {
 	switch x := x.(type) {
 	case *corev1.Pod:
 		c.cleaner.MarkDeleted(x, c.pods.profile(x).Namespace, c.observer.driver(x))
+		c.logs.Deleted(x.UID)
 		c.podGone(x.UID)
 	case cache.DeletedFinalStateUnknown:
 		// The pod is missing, but the watch has reported no deletion. The API server may have lost data, so do not mark
@@ -124,6 +125,9 @@ func (c *Controller) serviceChanged(x any) {
 
 // clientChanged requeues the pods on a client.
 func (c *Controller) clientChanged(client string) {
+	if _, gone := c.Fleet.Client(client); gone {
+		c.logs.ClientGone(client)
+	}
 	for _, uid := range c.jobs.OnClient(client) {
 		c.once.Clear(uid, podevents.Client)
 		c.queue.Add(uid)
@@ -134,6 +138,7 @@ func (c *Controller) clientChanged(client string) {
 // both when the machine restarts.
 func (c *Controller) AgentConnected(client string) {
 	c.claims.Hear(client)
+	c.logs.AgentConnected(client)
 	for _, uid := range c.jobs.OnClient(client) {
 		entry, _ := c.jobs.Get(uid)
 		for _, a := range entry.Allocs {

@@ -70,7 +70,7 @@ func (ob *observer) logTail(
 	}
 	defer log.Close()
 	all, err := io.ReadAll(log)
-	return string(all), err
+	return string([]rune(string(all))), err // a status can hold only UTF-8
 }
 
 // lastLines returns the end of a log: at most messageLogBytes bytes and messageLogLines lines.

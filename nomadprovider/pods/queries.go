@@ -2,6 +2,7 @@ package pods
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -33,6 +34,11 @@ func (c *Controller) Find(node, namespace, name string) (*corev1.Pod, *api.Alloc
 	pod.Status = *cmp.Or(c.status.Latest(pod.UID), &pod.Status)
 	entry, _ := c.jobs.Get(pod.UID)
 	return &pod, pass.PodAlloc(&pod, entry), nil
+}
+
+// LogClient returns the ID of the client that keeps the logs of a pod, or "" if none is known.
+func (c *Controller) LogClient(ctx context.Context, pod *corev1.Pod) string {
+	return c.logs.Client(ctx, pod)
 }
 
 // Pods returns the pods of a node.

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/pass"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/status"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
 // reconcile takes the next step for a pod. If requeueAfter is not 0, the pod needs another pass after that time.
@@ -31,6 +33,11 @@ func (c *Controller) reconcile(ctx context.Context, uid types.UID) (requeueAfter
 	entry, registered := c.jobs.Get(uid)
 	if pod != nil || !registered || entry.Job.Stopped {
 		c.cleaner.NotOrphan(uid)
+	}
+	if pod == nil {
+		c.logs.Changed(uid)
+	} else if a := pass.PodAlloc(pod, entry); a != nil && cmp.Or(translate.AllocID(&pod.Status), a.ID) == a.ID {
+		c.logs.Keep(pod, a.NodeID, a.ID)
 	}
 	if c.awaitsLedger(uid, pod) {
 		return 0, nil

@@ -3,8 +3,10 @@ package pods
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
+	"github.com/hashicorp/nomad/api"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
@@ -13,6 +15,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/diskwatch"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/logkeeper"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podagents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
@@ -20,6 +23,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/policywarn"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/keptlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/cleanup"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/pods/internal/jobs"
@@ -45,6 +49,7 @@ func New(o Options) *Controller {
 	}
 	addShared(c)
 	addSteps(c)
+	c.logs = newLogKeeper(c)
 	return c
 }
 
@@ -135,6 +140,27 @@ func addSteps(c *Controller) {
 		AgentSawStart: c.observer.agentSawStart, PodRuns: c.agents.PodRuns,
 		EndForced: c.stopper.endForced, KillForced: c.stopper.killForced,
 	}
+}
+
+func newLogKeeper(c *Controller) *logkeeper.Keeper {
+	send := c.KeepLogs
+	if send == nil {
+		send = func(context.Context, string, keptlogs.Request) (keptlogs.Answer, error) {
+			return keptlogs.Answer{}, errors.ErrUnsupported
+		}
+	}
+	return logkeeper.New(logkeeper.Options{
+		Cluster: c.Cluster, Kube: c.Kube, Log: c.Log, Send: send, Connected: c.Fleet.AgentConnected,
+		InUse: func(uid types.UID) bool {
+			entry, registered := c.jobs.Get(uid)
+			return registered || len(entry.Ephemeral) > 0 || c.pods.get(uid) != nil
+		},
+		Guarding: func() bool { return c.cleaner.GuardOrphans() > 0 },
+		Collect: func(ctx context.Context, client, allocation string) {
+			// Nomad finds the namespace by the ID.
+			c.jobs.Collect(ctx, allocs.Job{}, &api.Allocation{ID: allocation, NodeID: client})
+		},
+	})
 }
 
 // The following connects the controller to package podclaims.

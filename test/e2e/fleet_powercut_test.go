@@ -17,8 +17,8 @@ import (
 const (
 	powerCutLine = string(lognotice.PowerCut) + "\n"
 	lastWords    = "echo last words; "
-	// rotatesLog writes 5,000 lines that take 30 MB in Docker's JSON, and so two files.
-	rotatesLog = `yes "$(printf %1000s | tr ' ' '\1')" | head -n 5000; ` + lastWords
+	// rotatesLog writes 30 MB, and so two files.
+	rotatesLog = `yes "$(printf %1000s | tr ' ' '\1')" | head -n 30000; ` + lastWords
 )
 
 // cutPower turns a machine off, and checks that its disk has lost a write.
@@ -41,7 +41,7 @@ func (f fleet) syncLastWords(t *testing.T, m *devcluster.Machine, p *corev1.Pod)
 		}
 		return nil
 	})
-	script := fmt.Sprintf("sync $(readlink /var/log/pods/*_%s/c/0.log)*", p.UID)
+	script := fmt.Sprintf("sync $(readlink /var/log/pods/*_%s/c/0.bin)*", p.UID)
 	if out, err := m.Command(t.Context(), "sh", "-c", script).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v: %s", script, err, out)
 	}
@@ -57,7 +57,7 @@ func (f fleet) checkLogsOfPowerCut(t *testing.T, finished, never, work *corev1.P
 		want     string
 	}{
 		{finished, false, ""},
-		{never, false, strings.Repeat(strings.Repeat("\x01", 1000)+"\n", 5000) + end},
+		{never, false, strings.Repeat(strings.Repeat("\x01", 1000)+"\n", 30000) + end},
 		{work, true, end},
 		{work, false, "last words\n"},
 	} {

@@ -37,8 +37,14 @@ const image = "busybox:1.36"
 // namespace creates a namespace, and deletes it at the end of the test.
 func namespace(t *testing.T, k kubernetes.Interface) string {
 	t.Helper()
+	return namespaceFrom(t, k, "e2e-")
+}
+
+// namespaceFrom is [namespace] with the beginning of the name. Five characters follow.
+func namespaceFrom(t *testing.T, k kubernetes.Interface, prefix string) string {
+	t.Helper()
 	ns, err := k.CoreV1().Namespaces().Create(t.Context(),
-		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: "e2e-"}}, metav1.CreateOptions{})
+		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: prefix}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,7 @@ func TestDiskLimits(t *testing.T) {
 		return create(t, kube, ns, p)
 	}
 	const write = "dd if=/dev/zero bs=1M "
-	const log = "yes $(seq 200) | head -c 1200000; " // its file has two names, and must count once
+	const log = "yes $(seq 200) | head -c 1200000; " // its file has two names and a copy, and must count once
 	modest := start("modest", "trap exit TERM; "+log+write+"count=1 of=/small/f; "+
 		write+"count=3 of=/f; sleep 600 & wait")
 	modest = await(t, kube, modest, time.Minute, "ready", ready)

@@ -315,9 +315,12 @@ func TestLogFiles(t *testing.T) {
 	p := create(t, kube, namespace(t, kube), pod("files", "echo hello"))
 	p = await(t, kube, p, 60*time.Second, "succeeded", phase(corev1.PodSucceeded))
 	file := filepath.Join("/var/log/pods", p.Namespace+"_"+p.Name+"_"+string(p.UID), "c", "0.log")
-	if data, err := os.ReadFile(file); err != nil || !strings.Contains(string(data), `"log":"hello\n"`) {
-		t.Errorf("%s: got %q (error: %v)", file, data, err)
-	}
+	eventually(t, 20*time.Second, "the file has the line", func() error {
+		if data, err := os.ReadFile(file); err != nil || !strings.HasSuffix(string(data), "Z stdout F hello\n") {
+			return fmt.Errorf("%s: got %q (error: %v)", file, data, err)
+		}
+		return nil
+	})
 	remove(t, kube, p, nil)
 	eventually(t, 20*time.Second, "the log is deleted", func() error {
 		if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {

@@ -64,7 +64,7 @@ func TestMonitoring(t *testing.T) {
 			must(t, config.Decode(text, &c.VirtualNodes[0]))
 			c.HealthAddress = healthAddress(*o)
 			logging := []any{map[string]any{ // rotate logs sooner
-				"type": "json-file", "config": []any{map[string]any{"max-file": "2", "max-size": "100k"}},
+				"type": "json-file", "config": []any{map[string]any{"max-file": "2", "max-size": "50k"}},
 			}}
 			c.VirtualNodes[0].Runtimes[""] = translate.Runtime{Driver: "docker", Config: map[string]any{"logging": logging}}
 			second := c.VirtualNodes[0]

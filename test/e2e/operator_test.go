@@ -13,7 +13,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
-// A pod says that somebody has stopped its job, and later that its logs are gone.
+// A pod says that somebody has stopped its job, and keeps its log.
 func TestJobStoppedInNomad(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -26,9 +26,10 @@ func TestJobStoppedInNomad(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := pod(name, tc.script, restart(tc.policy))
+			p := pod(name, "echo started; "+tc.script, restart(tc.policy))
 			p.Spec.TerminationGracePeriodSeconds = new(int64(1))
 			p = await(t, kube, create(t, kube, namespace(t, kube), p), time.Minute, "started", ready)
+			awaitLog(t, p, "started\n")
 			job := jobID(cluster, p)
 			out, err := runNomadKubelet(t, "pods", "--kubeconfig", cluster.KubeconfigFile(), job)
 			if err != nil || !strings.Contains(out, p.Namespace+"/"+name) || !strings.Contains(out, job) {
@@ -45,15 +46,8 @@ func TestJobStoppedInNomad(t *testing.T) {
 				t.Errorf("want %s and DisruptionTarget: %s", tc.reason, toJSON(t, p.Status))
 			}
 			awaitEventWith(t, kube, p, tc.reason, job)
-			eventually(t, time.Minute, "kubectl logs says what has happened", func() error {
-				// This fails once the allocation is gone.
-				_, _ = nomad.Raw().Query("/v1/client/allocation/"+translate.AllocID(&p.Status)+"/gc", &struct{}{}, nil)
-				err := kube.CoreV1().Pods(p.Namespace).GetLogs(name, &corev1.PodLogOptions{}).Do(t.Context()).Error()
-				if !strings.Contains(fmt.Sprint(err), "garbage collection") {
-					return fmt.Errorf("got the error %v", err)
-				}
-				return nil
-			})
+			collectAllocation(t, translate.AllocID(&p.Status))
+			awaitLog(t, p, "started\n")
 		})
 	}
 }

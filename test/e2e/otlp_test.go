@@ -161,7 +161,7 @@ func (h *testCluster) testLogCollector(t *testing.T, s *otlpStore, ns string) {
 	vm, long := start(vmPod("vm")), start(pod("long", "sleep 1d"))
 	s.awaitLines(t, start(pod("short", "echo line=1; echo line=2 >&2", restart(corev1.RestartPolicyNever))), 2)
 
-	// write adds 1000 lines, about 80 kB in the file, and waits for all lines.
+	// write adds 1000 lines, about 35 kB in Docker's file, and waits for all lines.
 	written := map[*corev1.Pod]int{}
 	write := func(p *corev1.Pod, output string) {
 		await(t, h.kube, p, 2*time.Minute, "ready", ready)
@@ -179,8 +179,8 @@ func (h *testCluster) testLogCollector(t *testing.T, s *otlpStore, ns string) {
 	shell(t, h.Cluster, `f=`+file(vm)+`; yes "2026-01-01T00:00:00.000000001Z stdout F $(printf %0959d 0)" |
 		head -n $(((10485760 - $(stat -c %s $f)) / 1000 - 10)) >>$f`)
 	write(vm, "/dev/ttyS0")
-	write(vm, "/dev/ttyS0")                                               // the agent rotates a full log only when more output arrives
-	shell(t, h.Cluster, "ls "+file(vm)+".1 $(readlink "+file(long)+").1") // both logs were rotated
+	write(vm, "/dev/ttyS0")                                   // the agent rotates a full log only when more output arrives
+	shell(t, h.Cluster, "ls "+file(vm)+".1 "+file(long)+".1") // both logs were rotated
 
 	// After a restart, the collector continues where it has stopped.
 	q := &api.QueryOptions{Namespace: "nomad-kubelet-logs"}

@@ -168,7 +168,7 @@ func TestEnvironmentAndVolumes(t *testing.T) {
 
 //test:lane e2e-quiet
 func TestFinishedPods(t *testing.T) {
-	// Not parallel: Nomad's garbage collection would delete the logs of other tests.
+	// Not parallel: Nomad's garbage collection would delete the allocations of other tests.
 	ns := namespace(t, kube)
 	p := create(t, kube, ns, pod("both", "", func(p *corev1.Pod) {
 		p.Spec.Containers = []corev1.Container{

@@ -141,6 +141,7 @@ func TestDiskPressure(t *testing.T) {
 			t.Errorf("the files of %s are still in %s", p.Name, dir)
 		}
 	}
+	awaitNoLogs(t, done)
 
 	// Now no eviction can end the shortage. Only the pod whose claim is too large and grows must go.
 	withClaim := func(name, size, script string) *corev1.Pod {

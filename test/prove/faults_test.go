@@ -50,7 +50,7 @@ var faults = map[string]fault{
 
 	"container names":  {want: "got renamed-", job: renameTask, answer: []string{`"renamed"`, `"main"`}},
 	"task directories": {want: "renamed/local", job: renameTask, answer: []string{`"renamed"`, `"main"`}},
-	"container files":  {want: "want a log file", job: setConfig("logging", []any{map[string]any{"type": "local"}})},
+	"container files":  {want: "want a log file", job: setConfig("logging", []any{map[string]any{"type": "json-file"}})},
 	"CNI state": {want: "want one entry", running: func(v victim) error {
 		return os.Remove(v.machine.Path("/var/lib/cni/results/nomad-" + v.ID + "-eth0"))
 	}},

@@ -271,7 +271,9 @@ func (c *Cluster) clearFiles() error {
 	for _, path := range ownFiles(c.opts.Dir) {
 		errs = append(errs, RemoveAll(path))
 	}
-	if c.hasAgent() && c.opts.Clients == 0 || c.changes.AgentJob {
+	if c.changes.AgentJob { // the user's Nomad stays, with the marks of the pods
+		errs = append(errs, podlogs.System.Reclaim(""))
+	} else if c.hasAgent() && c.opts.Clients == 0 {
 		errs = append(errs, podlogs.System.Clean()) // removes the logs of deleted allocations
 	}
 	return errors.Join(errs...)

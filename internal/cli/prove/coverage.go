@@ -19,7 +19,7 @@ var coverage = map[string]cover{
 	"LocalMount":         by("task directories"),
 	"SecretsMount":       by("task directories"),
 	"ContainerConfig":    by("container files"),
-	"LogSuffix":          by("container files"),
+	"LocalLog":           by("container files"),
 	"CNICache":           by("CNI state"),
 	"CNILeases":          by("CNI state"),
 	"BridgeNetwork":      by("CNI state"),
@@ -74,5 +74,6 @@ var coverage = map[string]cover{
 	"ImageCollection":   {Reason: "Nomad collects an image only after image_delay, which is a day"},
 	"CollectionReports": {Reason: "needs a client that loses a report; TestLostReportOfFailedSetup has one"},
 	"DeleteBeforeDie":   {Reason: "the two steps are milliseconds apart, so a probe could pass by chance"},
+	"LogSuffix":         {Reason: "only the jobs for earlier agents have this log driver; make test-upgrade has them"},
 	"OutputDelay":       {Reason: "Nomad can also write the output when the task ends, so a probe could pass by chance"},
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/report"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/pidhold"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/assume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dockerlog"
 )
 
 // The probes of this file look for the names, files and processes on a client.
@@ -80,7 +81,9 @@ func probeTaskDirectories(ctx context.Context, t *trial) error {
 }
 
 func probeContainerFiles(ctx context.Context, t *trial) error {
-	c, err := t.namedJob().startContainer(ctx)
+	j := t.namedJob()
+	j.group.Tasks[0].SetConfig("logging", []map[string]any{{"type": dockerlog.Driver}})
+	c, err := j.startContainer(ctx)
 	if err != nil {
 		return err
 	}
@@ -95,10 +98,10 @@ func probeContainerFiles(ctx context.Context, t *trial) error {
 		return errors.Join(fmt.Errorf("want the image %s in Docker's file, got %q", c.ImageID, config.Image), err)
 	}
 	return await(ctx, func() error {
-		log, err := os.ReadFile(filepath.Join(filepath.Dir(file), c.ID+assume.LogSuffix))
+		log, err := os.ReadFile(t.machine.Path(assume.LocalLog(info.Info.DockerRootDir, c.ID)))
 		if err != nil {
 			return hopeless{fmt.Errorf("want a log file of the container: %w", err)}
-		} else if !strings.Contains(string(log), t.name) {
+		} else if first, _ := dockerlog.Parse(log); string(first.Text) != t.name || first.Partial {
 			return fmt.Errorf("want the container's output in its log file, got %q", log)
 		}
 		return nil

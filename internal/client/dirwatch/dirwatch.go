@@ -13,6 +13,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -102,6 +103,10 @@ func (w *Watch) remove() {
 	close(w.changed)
 }
 
+// writePause follows events that are only writes. The kernel merges those that come meanwhile, so that a container that
+// writes many lines does not wake this process for each.
+const writePause = 2 * time.Millisecond
+
 func (in *instance) read() {
 	buffer := make([]byte, 16<<10)
 	for {
@@ -109,11 +114,12 @@ func (in *instance) read() {
 		if err != nil {
 			return // it is closed
 		}
+		var all uint32
 		mu.Lock()
 		for rest := buffer[:n]; len(rest) > 0; {
 			var e unix.InotifyEvent
 			size, _ := binary.Decode(rest, binary.NativeEndian, &e) // the kernel returns whole events
-			rest = rest[size+int(e.Len):]
+			rest, all = rest[size+int(e.Len):], all|e.Mask
 			if in.notify(e.Wd, e.Mask); e.Mask&unix.IN_Q_OVERFLOW != 0 {
 				for id := range in.watches {
 					in.notify(id, e.Mask)
@@ -121,6 +127,9 @@ func (in *instance) read() {
 			}
 		}
 		mu.Unlock()
+		if all == unix.IN_MODIFY {
+			time.Sleep(writePause)
+		}
 	}
 }
 

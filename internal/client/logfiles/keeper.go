@@ -153,6 +153,9 @@ func (k *Keeper) markGaps() {
 	full := map[string]bool{} // by the directory of Docker's containers
 	for id, w := range k.logs {
 		dir := filepath.Dir(filepath.Dir(w.engine))
+		if w.log.Local() {
+			dir = filepath.Dir(dir)
+		}
 		if _, known := full[dir]; !known {
 			full[dir] = IsFull(dir)
 		}

@@ -9,6 +9,13 @@
 //	.N.trimmed  exists if a rotation has deleted a file
 //
 // The logs of earlier releases have only the first, and those of their VMs also the second.
+//
+// With Docker's driver "local", the path ends in N.bin instead, and the names above are N.bin.1, .N.bin.kept and so on.
+// Such a log has further files:
+//
+//	.N.bin.origin    a symbolic link to Docker's file, which stays after the container's end
+//	N.log, N.log.1   the copy for log agents, in the CRI's format
+//	.N.bin.copied    how much the copy has
 package logfiles
 
 import (
@@ -24,7 +31,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/fsync"
 )
 
-// Log is the path of N.log.
+// Log is the path of N.log or N.bin.
 type Log string
 
 // OlderExt is what a rotation adds to the name of a file.
@@ -56,7 +63,11 @@ func (l Log) Attach(engine string) error {
 	if err := os.Symlink(engine, string(l)); err != nil {
 		return err
 	}
-	return errors.Join(l.MarkOpen(), unlessMissing(l.link(engine, l.Kept())))
+	err := errors.Join(l.MarkOpen(), unlessMissing(l.link(engine, l.Kept())))
+	if l.Local() {
+		err = errors.Join(err, os.Symlink(engine, l.originMark()))
+	}
+	return err
 }
 
 // Detach ends the log of a container that has exited. It then no longer needs Docker's names for its files.
@@ -221,9 +232,8 @@ func bootID() string {
 func (l Log) Remove() error {
 	return l.Locked(func() error {
 		var errs []error
-		for _, path := range []string{
-			l.Older(), l.Kept(), l.openMark(), l.trimmedMark(), l.temporary(), l.temporary() + OlderExt, string(l),
-		} {
+		for _, path := range append(l.CopyFiles(), l.Older(), l.Kept(), l.openMark(), l.trimmedMark(), l.originMark(),
+			l.temporary(), l.temporary()+OlderExt, string(l)) {
 			errs = append(errs, unlessMissing(os.Remove(path)))
 		}
 		return errors.Join(errs...)

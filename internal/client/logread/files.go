@@ -72,8 +72,8 @@ type files struct {
 	replaced fs.FileInfo
 }
 
-func openFiles(l logfiles.Log, follow bool) (*files, error) {
-	s := &files{log: l, engine: l.Engine(), changed: make(chan struct{}, 1)}
+func openFiles(l logfiles.Log, engine string, follow bool) (*files, error) {
+	s := &files{log: l, engine: engine, changed: make(chan struct{}, 1)}
 	older, newest, err := s.openPair()
 	if err != nil {
 		return nil, err
@@ -245,20 +245,28 @@ func (s *files) seekTail(records *int64) (whole bool, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	left := *records
+	left, seek := *records, (*file).seekTail
+	if s.log.Local() {
+		seek = (*file).seekLocalTail
+	}
 	for i, f := range slices.Backward(s.waiting) {
-		if left, err = f.seekTail(left, s.watcher == nil); err != nil {
+		if left, err = seek(f, left, s.watcher == nil); err != nil {
 			return false, err
 		}
 		if left == 0 {
-			for _, skipped := range s.waiting[:i] {
-				skipped.close()
-			}
-			s.waiting = s.waiting[i:]
+			s.skipTo(i)
 			return false, nil
 		}
 	}
 	return true, nil
+}
+
+// skipTo closes the waiting files before one of them. The caller holds the lock.
+func (s *files) skipTo(i int) {
+	for _, skipped := range s.waiting[:i] {
+		skipped.close()
+	}
+	s.waiting = s.waiting[i:]
 }
 
 // seekTail moves the offset before the last records, and returns how many the file lacks. As in the kubelet, an

@@ -1,4 +1,4 @@
-// Package logread reads the log of a container or VM for kubectl logs.
+// Package logread reads the log of a container or VM for kubectl logs, and copies it for log agents.
 //
 // The options and the output are those of the kubelet's reader (k8s.io/cri-client/pkg/logs). That reader skips damaged
 // records, and can miss the file after a rotation. This one also reads the file before the latest rotation, and writes
@@ -31,11 +31,15 @@ type Reader struct {
 // Open opens a log. The error is [io/fs.ErrNotExist] if its files are gone. With the option Follow, running must report
 // whether more can be written.
 func Open(l logfiles.Log, o corev1.PodLogOptions, running func(context.Context) bool) (*Reader, error) {
-	files, err := openFiles(l, o.Follow)
+	files, err := openFiles(l, l.Engine(), o.Follow)
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{options: o, files: files, running: running, lines: bufio.NewReaderSize(nil, 32<<10)}, nil
+	r := &Reader{options: o, files: files, running: running}
+	if !l.Local() {
+		r.lines = bufio.NewReaderSize(nil, 32<<10)
+	}
+	return r, nil
 }
 
 // Close closes the files.
@@ -117,12 +121,12 @@ func (r *Reader) await(ctx context.Context) (ended bool, err error) {
 
 // copyFile copies the records from the file's offset to its end. torn is true if the last one is incomplete.
 func (r *Reader) copyFile(ctx context.Context, f *file) (torn bool, err error) {
+	if r.files.log.Local() {
+		return f.readRecords(ctx, r.out)
+	}
 	r.lines.Reset(io.NewSectionReader(f, f.offset, f.limit-f.offset))
 	for ctx.Err() == nil {
-		if f.offset > f.lastGap && logfiles.GapAt(f.File, f.offset) {
-			f.lastGap = f.offset
-			r.out.notice(lognotice.DiskFull)
-		}
+		r.out.between(f, false)
 		line, size, err := readLine(r.lines)
 		if errors.Is(err, io.EOF) {
 			return size > 0, nil

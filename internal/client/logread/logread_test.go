@@ -38,8 +38,12 @@ type container struct {
 }
 
 func newContainer(t *testing.T, dir string) *container {
-	c := &container{t: t, log: logfiles.Log(dir + "/logs/0.log"), engine: dir + "/c/c-json.log"}
-	c.must(os.Mkdir(dir+"/logs", 0o755), os.Mkdir(dir+"/c", 0o755))
+	return attach(t, logfiles.Log(dir+"/logs/0.log"), dir+"/c/c-json.log")
+}
+
+func attach(t *testing.T, log logfiles.Log, engine string) *container {
+	c := &container{t: t, log: log, engine: engine}
+	c.must(os.Mkdir(filepath.Dir(string(log)), 0o755), os.MkdirAll(filepath.Dir(engine), 0o755))
 	c.create()
 	c.must(c.log.Attach(c.engine))
 	t.Cleanup(func() { c.file.Close() })
@@ -61,7 +65,11 @@ func (c *container) create() {
 
 func (c *container) encode(stream, text string) string {
 	c.records++
-	line, _ := json.Marshal(record{text, stream, epoch.Add(time.Duration(c.records) * time.Second)})
+	r := record{text, stream, epoch.Add(time.Duration(c.records) * time.Second)}
+	if c.log.Local() {
+		return encodeLocal(r)
+	}
+	line, _ := json.Marshal(r)
 	return string(line) + "\n"
 }
 
@@ -295,9 +303,10 @@ func TestFollowerIgnoresStaleLink(t *testing.T) {
 }
 
 // Whatever the timing, a follower gets the lines in order, and a notice at each gap.
-func TestFollowerRacesRotations(t *testing.T) {
+func TestFollowerRacesRotations(t *testing.T) { raceRotations(t, newContainer(t, t.TempDir())) }
+
+func raceRotations(t *testing.T, c *container) {
 	const count = 2000
-	c := newContainer(t, t.TempDir())
 	c.keep()
 	r := c.open(corev1.PodLogOptions{Follow: true})
 	from, to := io.Pipe()
@@ -388,12 +397,18 @@ func TestPowerCut(t *testing.T) {
 }
 
 func TestFullDisk(t *testing.T) {
+	t.Run("JSON", func(t *testing.T) { testFullDisk(t, newContainer) })
+	t.Run("local", func(t *testing.T) { testFullDisk(t, newLocalContainer) })
+}
+
+func testFullDisk(t *testing.T, newContainer func(*testing.T, string) *container) {
 	for name, free := range map[lognotice.Notice]int{lognotice.Damaged: 10, lognotice.DiskFull: 0} {
 		dir, _ := powercut.Disk(t)
 		c := newContainer(t, dir)
 		c.keep()
 		// The first line leaves some bytes of its block free, or none.
-		first := strings.Repeat("x", logfiles.Block-len(c.encode("stdout", "\n"))-free)
+		first := strings.Repeat("x", 1000)
+		first += strings.Repeat("x", logfiles.Block-len(c.encode("stdout", first+"\n"))-free)
 		c.print(first)
 		c.must(c.file.Sync())
 		filler, err := os.Create(dir + "/filler")
@@ -430,6 +445,15 @@ func TestLogOfEarlierRelease(t *testing.T) {
 	}
 }
 
+func discard(b *testing.B, l logfiles.Log) error {
+	r, err := Open(l, all, nil)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	return r.Copy(b.Context(), io.Discard)
+}
+
 func BenchmarkRead(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "0.log")
 	data := strings.Repeat(new(container).encode("stdout", strings.Repeat("x", 100)+"\n"), 100000)
@@ -437,14 +461,7 @@ func BenchmarkRead(b *testing.B) {
 		"kubelet": func() error {
 			return kubelet.ReadLogs(b.Context(), path, "", &kubelet.LogOptions{}, nil, io.Discard, io.Discard)
 		},
-		"own": func() error {
-			r, err := Open(logfiles.Log(path), all, nil)
-			if err != nil {
-				return err
-			}
-			defer r.Close()
-			return r.Copy(b.Context(), io.Discard)
-		},
+		"own": func() error { return discard(b, logfiles.Log(path)) },
 	} {
 		b.Run(name, func(b *testing.B) {
 			err := os.WriteFile(path, []byte(data), 0o600)

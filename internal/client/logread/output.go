@@ -11,6 +11,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/logfiles"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dockerlog"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/lognotice"
 )
 
@@ -97,6 +99,26 @@ func (o *output) line(line []byte) error {
 		}
 	}
 	return nil
+}
+
+// between implements [recordSink].
+func (o *output) between(f *file, damaged bool) {
+	if damaged {
+		o.notice(lognotice.Damaged)
+	}
+	if f.offset > f.lastGap && logfiles.GapAt(f.File, f.offset) {
+		f.lastGap = f.offset
+		o.notice(lognotice.DiskFull)
+	}
+}
+
+// take implements [recordSink].
+func (o *output) take(_ *file, r dockerlog.Record, _ []byte) error {
+	end := "\n"
+	if r.Partial {
+		end = ""
+	}
+	return o.record(record{string(r.Text) + end, r.Stream, r.Time})
 }
 
 func (o *output) record(r record) error {

@@ -46,6 +46,10 @@ const (
 	Resolver       = 8 // the runtime writes resolv.conf
 	ThirdMachine   = 8 // VMs of the third definition
 	VMCommand      = 8 // uploads, LANs, and a suspend on request
+
+	// The seventh release
+	LocalLogs = 9 // reads the files of Docker's log driver "local", and copies them for log agents
+	KeptLogs  = 9 // keeps the logs of a pod after its allocation
 )
 
 // Parse reads the value in a client's metadata.

@@ -83,7 +83,14 @@ func ContainerConfig(dataRoot, id string) string {
 	return filepath.Join(dataRoot, "containers", id, "config.v2.json")
 }
 
-// LogSuffix follows the container's ID in the name of its log file, which is next to its [ContainerConfig].
+// LocalLog returns the path of a container's file of the log driver "local". Package dockerlog has its format. Docker
+// creates it before it calls the runtime.
+func LocalLog(dataRoot, id string) string {
+	return filepath.Join(dataRoot, "containers", id, "local-logs", "container.log")
+}
+
+// LogSuffix follows the container's ID in the name of its file of the log driver "json-file", which is next to its
+// [ContainerConfig].
 const LogSuffix = "-json.log"
 
 // OutputDelay is how long after the end of a task its last output can reach Nomad's files. Nomad buffers it.

@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/dialback"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/heldclaims"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/keptlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 )
@@ -36,6 +37,7 @@ func newAgent() (*agent, error) {
 	empty := agentapi.Space{Total: 1 << 40, Available: 1 << 40}
 	for path, answer := range map[string]any{
 		agentapi.VersionPath: agentapi.Version{Protocol: agentversion.Current, Key: identity.Public},
+		keptlogs.Path:        keptlogs.Answer{},
 		agentapi.DisksPath:   agentapi.Disks{FileSystems: []agentapi.FileSystem{{Path: "/", Bytes: empty, Inodes: empty}}},
 	} {
 		a.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(answer) })

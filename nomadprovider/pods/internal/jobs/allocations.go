@@ -132,7 +132,7 @@ func (j *Jobs) CollectIfSilent(ctx context.Context, job allocs.Job, a *api.Alloc
 	}
 }
 
-// FreeDisk deletes the volumes and logs of an ended pod. If that fails, Nomad's garbage collection does it later.
+// FreeDisk deletes the allocation of an ended pod, with its volumes. If that fails, Nomad does it later.
 func (j *Jobs) FreeDisk(ctx context.Context, alloc *api.Allocation) {
 	q := query(ctx, alloc.Namespace)
 	// Nomad's library fails to decode the empty answer.
