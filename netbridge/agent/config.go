@@ -95,7 +95,7 @@ type DNS struct {
 	ConsulDomain  string `json:"consulDomain,omitempty"`
 	ConsulAddress string `json:"consulAddress,omitempty"`
 	// Upstream are the servers for all other names, as host:port. The default is the name servers
-	// in /etc/resolv.conf. With dns.allNames of the fabric, they answer only while the cluster's DNS is unreachable.
+	// in /etc/resolv.conf. With dns.allNames of the fabric, the cluster's DNS takes their place.
 	Upstream []string `json:"upstream,omitempty"`
 }
 

@@ -76,7 +76,7 @@ type DNS struct {
 	// Addresses of DNS pods always work. The address of the DNS Service works only if the Nomad clients run kube-proxy.
 	Servers []netip.Addr `json:"servers,omitempty"`
 	// AllNames also sends the names outside Domain to Servers, so that their rewrites and stub domains hold. The
-	// machine's name servers then answer only while Servers are unreachable.
+	// machine's name servers then get no queries.
 	AllNames bool `json:"allNames,omitempty"`
 }
 

@@ -1,6 +1,6 @@
 // Package resolver is the DNS server for the pods of a Nomad client. It forwards queries for the cluster's names to the
 // cluster's DNS, for Consul's names to Consul, and for all other names to the machine's name servers. With
-// [Zone.AllNames], it asks the machine's servers only while the cluster's DNS is unreachable.
+// [Zone.AllNames], the cluster's DNS takes the place of the machine's servers.
 //
 // It caches answers for their TTL, and keeps them for one more day. If no server answers in time, it returns the old
 // answer (RFC 8767). If many pods ask the same question at once, it sends only one query.
@@ -8,8 +8,6 @@
 // Each source address has a share of the open queries, the connections and the cache, and its own UDP socket. So a
 // flood from one pod takes nothing that the others need.
 //
-// While the cluster's DNS is unreachable, a cached answer for an outside name wins if it was CoreDNS's own, or if the
-// machine's servers do not know the name. A name of the cluster that is not in the cache gets SERVFAIL. It gets
-// NXDOMAIN if it is an existing outside name with a search domain, such as example.org.svc.cluster.local. So the pod's
-// search reaches example.org at once.
+// No server stands in for another. A name that its servers do not answer, and that is not in the cache, gets SERVFAIL.
+// If that was api.dev.svc.cluster.local, so does the caller's query for api.dev, with which its search would go on.
 package resolver

@@ -23,9 +23,8 @@ type reach struct {
 
 	mu sync.Mutex
 	// outage is closed when an outage starts, and replaced when it ends.
-	outage chan struct{}
-	// verdict is closed when the running probes have their first result. Without probes, it is nil.
-	verdict chan struct{}
+	outage  chan struct{}
+	probing bool
 }
 
 // lost returns a channel that is closed once the servers are unreachable.
@@ -44,34 +43,29 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// check returns a channel that is closed when it is known whether the servers are reachable.
-func (r *reach) check() <-chan struct{} {
+// check finds out in the background whether the servers are reachable.
+func (r *reach) check() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.verdict == nil {
-		r.verdict = make(chan struct{})
-		go r.probeUntilReachable(r.outage, r.verdict)
+	if !r.probing {
+		r.probing = true
+		go r.probeUntilReachable(r.outage)
 	}
-	return r.verdict
 }
 
-func (r *reach) probeUntilReachable(outage, verdict chan struct{}) {
+func (r *reach) probeUntilReachable(outage chan struct{}) {
 	for z := r.zone(); z != nil && !probe(z); z = r.zone() {
 		if !isClosed(outage) {
 			close(outage)
-			close(verdict)
 			r.changed(false)
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.verdict = nil
-	if !isClosed(outage) {
-		close(verdict)
-		return
+	if r.probing = false; isClosed(outage) {
+		r.outage = make(chan struct{})
+		r.changed(true)
 	}
-	r.outage = make(chan struct{})
-	r.changed(true)
 }
 
 // probe reports whether a server of the zone sends any answer within queryTimeout. Each attempt has its own socket, so

@@ -19,8 +19,8 @@ func init() { delete(dns.TypeToRR, dns.TypeHIP) }
 type answer struct {
 	*response
 	age time.Duration
-	// stale says that it has expired. Its TTLs are then staleTTL. With brief, they are at most that.
-	stale, brief bool
+	// stale says that it has expired. Its TTLs are then staleTTL.
+	stale bool
 }
 
 func (a *answer) isLarge() bool { return len(a.wire) > udpSize }
@@ -53,7 +53,7 @@ func (p packer) pack(ctx context.Context, req *request, a *answer) ([]byte, erro
 		for _, rr := range section {
 			h := rr.Header()
 			h.Ttl -= min(h.Ttl, uint32(a.age/time.Second))
-			if a.stale || a.brief && h.Ttl > staleSeconds {
+			if a.stale {
 				h.Ttl = staleSeconds
 			}
 		}

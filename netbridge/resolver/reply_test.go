@@ -30,7 +30,8 @@ func TestAListOfNamesIsNotUnpacked(t *testing.T) {
 // A pod writes the query, and with a domain of its own also the response.
 func FuzzReply(f *testing.F) {
 	query, found := packedQuery("example."), responseWith(f, "example.", 100).wire
-	for _, seed := range [][2][]byte{{query, found}, {query, found[:100]}, {query[:15], noSuchName.wire}, {found, query}} {
+	noSuchName := []byte{3: dns.RcodeNameError, headerBytes - 1: 0}
+	for _, seed := range [][2][]byte{{query, found}, {query, found[:100]}, {query[:15], noSuchName}, {found, query}} {
 		f.Add(seed[0], seed[1], true)
 	}
 	f.Fuzz(func(t *testing.T, query, wire []byte, udp bool) {

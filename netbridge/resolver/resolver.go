@@ -3,6 +3,7 @@ package resolver
 import (
 	"context"
 	"fmt"
+	"hash/maphash"
 	"net"
 	"net/netip"
 	"slices"
@@ -49,6 +50,7 @@ type Resolver struct {
 	// queries has the queries that wait for something, and connections those of TCP.
 	queries, connections *quota
 	cluster              reach
+	searches             searches
 	stopped              atomic.Bool
 	// These limit the log lines about refused names, callers above their share, and failed lookups.
 	refusals, excesses, failures rate.Sometimes
@@ -62,6 +64,7 @@ func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 		queries: newQuota(queriesEach, queriesInAll), connections: newQuota(connectionsEach, connectionsInAll),
 		refusals: rate.Sometimes{Interval: time.Minute}, excesses: rate.Sometimes{Interval: time.Minute},
 		failures: rate.Sometimes{Interval: time.Second},
+		searches: searches{seed: maphash.MakeSeed(), byCaller: map[netip.Addr]*brokenSearches{}},
 	}
 	r.SetZones(nil)
 	r.cluster = reach{
@@ -76,7 +79,7 @@ func New(log hclog.Logger, count func(zone, source string)) *Resolver {
 			if reachable {
 				log.Info("asking the cluster's DNS again")
 			} else {
-				log.Warn("the cluster's DNS is unreachable, asking this machine's servers for outside names")
+				log.Warn("the cluster's DNS is unreachable, answering only from the cache")
 			}
 		},
 	}
@@ -142,6 +145,12 @@ func (r *Resolver) handle(ctx context.Context, req *request, send func([]byte)) 
 	case zone.Refusal != "":
 		send(r.refuse(req, zone))
 		return
+	case r.searches.broken(req.caller, q, zone, r.cache.now()):
+		r.count(zone.Name, Failed)
+		send(req.fail(dns.RcodeServerFailure, &dns.EDNS0_EDE{
+			InfoCode: dns.ExtendedErrorCodeOther, ExtraText: "a query for this name with a search domain has just failed",
+		}))
+		return
 	}
 	by := &asker{caller: req.caller}
 	a, source := r.lookUp(by, q, zone, zones)
@@ -179,9 +188,11 @@ func (r *Resolver) reply(req *request, by *asker, zone *Zone, a *answer, source 
 	if a != nil && (by.ticket == nil || by.ticket.hold(len(a.wire))) {
 		if wire, err := r.packer.pack(ctx, req, a); err == nil {
 			r.count(zone.Name, source)
+			r.searches.note(req.caller, req.key(), zone, false, r.cache.now())
 			return wire
 		}
 	}
+	r.searches.note(req.caller, req.key(), zone, true, r.cache.now())
 	if !by.heldBack && ctx.Err() == nil {
 		r.count(zone.Name, Failed)
 		return req.fail(dns.RcodeServerFailure)
@@ -263,7 +274,7 @@ func (r *Resolver) await(by *asker, q question, zone *Zone, timeout <-chan time.
 		by.joined = slices.Delete(by.joined, len(by.joined)-1, len(by.joined)) // a ticket counts only one result
 		return l.result
 	case <-lost:
-		r.lookups.leave(l, by) // the next server needs the turn
+		r.lookups.leave(l, by) // the turn is free at once
 	case <-t.ctx.Done():
 	case <-timeout:
 	}
@@ -274,7 +285,7 @@ func (r *Resolver) await(by *asker, q question, zone *Zone, timeout <-chan time.
 func (r *Resolver) run(l *lookup, servers []string, watched bool) {
 	defer r.lookups.end(l)
 	if watched {
-		defer time.AfterFunc(probeInterval, func() { r.cluster.check() }).Stop()
+		defer time.AfterFunc(probeInterval, r.cluster.check).Stop()
 	}
 	q := l.key.question
 	result, err := query(l.ctx, servers, q, func(bytes int) bool { return r.lookups.reserve(l, bytes) })
@@ -285,11 +296,5 @@ func (r *Resolver) run(l *lookup, servers []string, watched bool) {
 	case l.ctx.Err() == nil: // otherwise, the error says nothing about the servers
 		r.failures.Do(func() { r.log.Debug("DNS query failed", "name", q.name, "zone", q.zone, "error", err) })
 		r.cache.delayRetry(q)
-		if watched {
-			select {
-			case <-r.cluster.check():
-			case <-l.ctx.Done():
-			}
-		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 const (
 	headerBytes                     = 12
 	flagTruncated                   = 1 << 9
-	flagRecursionAvailable          = 1 << 7
 	maskRcode                       = 0xf
 	questionTail                    = 4  // type and class
 	recordTail                      = 10 // type, class, TTL, and the length of the data
@@ -25,9 +24,8 @@ var errMalformed = errors.New("the answer is malformed")
 // A response is what a server has sent. It stays packed, because unpacked names can take 200 times the memory. Nobody
 // changes it.
 type response struct {
-	wire               []byte
-	rcode              int
-	recursionAvailable bool
+	wire  []byte
+	rcode int
 	// negative says that the name does not exist, or has no record of the requested type.
 	negative bool
 	// ttl is how long to cache it: the lowest TTL of its records.
@@ -44,7 +42,7 @@ func headerOf(wire []byte) dns.Header {
 // newResponse reads the headers of a message and its records. The message has at least headerBytes.
 func newResponse(wire []byte, qtype uint16) (*response, error) {
 	h := headerOf(wire)
-	r := &response{wire: wire, rcode: int(h.Bits & maskRcode), recursionAvailable: h.Bits&flagRecursionAvailable != 0}
+	r := &response{wire: wire, rcode: int(h.Bits & maskRcode)}
 	rest := wire[headerBytes:]
 	for i := 0; i < int(h.Qdcount) && len(rest) > 0; i++ {
 		if rest = skipName(rest); len(rest) < questionTail {

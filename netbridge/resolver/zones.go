@@ -20,8 +20,7 @@ type Zone struct {
 	Servers []string
 	// Refusal, if set, is the reason why all queries are refused. The answers and the log have it.
 	Refusal string
-	// AllNames is for the zone of a Kubernetes cluster. While its servers are reachable, they also get the queries of the
-	// zone with the domain ".".
+	// AllNames is for the zone of a Kubernetes cluster. Its servers also get the queries of the zone with the domain ".".
 	AllNames bool
 }
 

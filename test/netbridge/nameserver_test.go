@@ -358,20 +358,21 @@ func (b *dnsBed) allNames(t *testing.T) {
 }
 
 func (b *dnsBed) outage(t *testing.T) {
+	file := tempFile(t, fmt.Sprintf("nameserver %s\noptions ndots:5\n"+
+		"search default.svc.cluster.local svc.cluster.local cluster.local", dnsAddress))
+	search := func(name string) string {
+		out, _ := b.pod.Try(withResolvConf(file, "getent", "-s", "dns", "ahostsv4", name)...) // it fails without an answer
+		return out
+	}
+	search("known.example.org")
 	b.coreDNS.Run("iptables -A INPUT -j DROP")
-	// The second server is unreachable, too. If glibc asked it, it would wait for 30 seconds.
-	file := tempFile(t, fmt.Sprintf("nameserver %s\nnameserver %s\noptions ndots:5 timeout:30\n"+
-		"search default.svc.cluster.local svc.cluster.local cluster.local", dnsAddress, b.settings.DNS.Servers[0]))
-	for _, name := range []string{"first.example.org", "later.example.org"} {
-		began := time.Now()
-		out, err := b.pod.Try(withResolvConf(file, "timeout", "25", "getent", "-s", "dns", "ahostsv4", name)...)
-		if !strings.Contains(out, publicIP) {
-			t.Errorf("%s: got %q and the error %v", name, out, err)
+	for name, resolves := range map[string]bool{"known.example.org": true, "first.example.org": false} {
+		if out := search(name); strings.Contains(out, publicIP) != resolves {
+			t.Errorf("%s: got %q", name, out)
 		}
-		t.Log(name, "took", time.Since(began))
 	}
 	b.expect(t, answersOfCoreDNS)
-	b.expect(t, map[string]string{"other.default.svc.cluster.local.": "SERVFAIL"})
+	b.expect(t, map[string]string{"other.default.svc.cluster.local.": "SERVFAIL", "later.example.org.": "SERVFAIL"})
 	b.client.waitSettled()
 	b.coreDNS.Run("iptables -F INPUT")
 	awaitAnswer(t, b.pod, ourServer, "later.example.org.", "10.2.2.2")
