@@ -348,9 +348,10 @@ func (s *site) testUninstall(t *testing.T) {
 	s.expect(t, "! nomad-kubelet uninstall --apply", "kubectl delete node former")
 	s.sh(t, "kubectl delete node former")
 	s.sh(t, "kubectl label namespace shop --overwrite nomad-kubelet.io/run=sandbox")
-	s.expect(t, "nomad-kubelet uninstall",
-		`(?s)- delete mutatingwebhookconfiguration.*shop run without gVisor.*- drain.*Nothing was changed`)
-	s.sh(t, "kubectl label namespace shop --overwrite nomad-kubelet.io/run=always")
+	s.sh(t, "kubectl -n shop create deployment untrusted --image=busybox:1.36 --replicas=0")
+	s.expect(t, "! nomad-kubelet uninstall --apply --force", `(?s)without gVisor.*namespace shop: .*Deployment`)
+	s.sh(t, "kubectl -n shop delete deployment untrusted; kubectl label namespace shop --overwrite nomad-kubelet.io/run=always")
+	s.expect(t, "nomad-kubelet uninstall", `(?s)- delete mutatingwebhookconfiguration.*shop then run.*- drain.*Nothing was changed`)
 	// This pod gets a replacement on the same node during the drain.
 	s.sh(t, `kubectl create deployment stubborn --image=busybox:1.36 --replicas=0 -- sleep 1000
 		kubectl patch deployment stubborn -p '{"spec": {"replicas": 1, "template": {"spec": {"nodeName": "nomad",

@@ -45,7 +45,7 @@ func (c *Clusters) planWebhookRemoval(ctx context.Context, p *Plan) error {
 		}
 		effect := "New pods of namespace %s then run on the regular nodes.\n"
 		if offload.Mode(ns.Labels[offload.LabelRun]) == offload.Sandbox {
-			effect = "WARNING: after helm uninstall, new pods of namespace %s run without gVisor: delete its workloads.\n"
+			effect = "After helm uninstall, nothing gives gVisor to new workloads of namespace %s.\n"
 		}
 		(*p)[before].Reason += fmt.Sprintf(effect, ns.Name)
 	}

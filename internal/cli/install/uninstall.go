@@ -70,6 +70,9 @@ func (c *Clusters) Uninstall(ctx context.Context, values string, force bool) (p 
 	if err != nil || len(p) == 0 {
 		return p, err
 	}
+	if err := checkSandboxes(ctx, c.kube, cfg.Site); err != nil {
+		return nil, err
+	}
 	down, err := readDownNodes(ctx, c.kube)
 	if len(down) > 0 {
 		c.Warnings = append(c.Warnings, "These regular nodes are not Ready: "+some(down)+
