@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fencespec"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
@@ -55,6 +56,8 @@ type VM struct {
 	Guest *Guest
 	// NameServers are the pod's DNS servers, if Guest is nil.
 	NameServers []string
+	// Fence is set for untrusted code.
+	Fence *fencespec.Spec
 	// Image is the disk image to download, or nil if there is none.
 	Image *Image
 	// CDs are the CD images to download. The link to each is [vmspec.CD].

@@ -64,7 +64,7 @@ func (b *builder) kernelPlan() *kernelPlan {
 	all := b.containers()
 	b.kernel = &kernelPlan{pod: b.kernelSize(all)}
 	p := &b.kernel.pod
-	p.SharePID = isTrue(b.pod.Spec.ShareProcessNamespace)
+	p.SharePID, p.Fence = isTrue(b.pod.Spec.ShareProcessNamespace), b.fence()
 	b.planVolumes(all)
 	if b.inVM() {
 		p.User = b.vmUser()

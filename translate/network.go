@@ -39,6 +39,7 @@ func (b *builder) network() {
 	}
 	if b.ownAddress() {
 		b.requireNetbridge()
+		b.requireFence()
 	}
 	b.hostPorts(n)
 	if n.DNS = b.dns(); runtimeResolves(&b.in) {

@@ -79,7 +79,7 @@ func (b *builder) vm(c *container) {
 	b.machine = &VM{
 		Task: c.task.Name, Command: len(c.Command)+len(c.Args) > 0,
 		Log: runtimespec.LogName(b.pod.Namespace, b.pod.Name, string(b.pod.UID), c.Name), Lifecycle: c.runtimeSpec.Lifecycle,
-		Limits: b.vmLimits(c), Definition: b.vmDefinition(),
+		Limits: b.vmLimits(c), Definition: b.vmDefinition(), Fence: b.fence(),
 	}
 	if b.vmTap() {
 		b.machine.Guest = &Guest{}

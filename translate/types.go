@@ -205,7 +205,7 @@ type NodeProfile struct {
 	KVM bool
 	// NetworkPolicies is true if pods must run on clients that enforce NetworkPolicies.
 	NetworkPolicies bool
-	// PoliciesExemptClient is true if NetworkPolicies do not hold between a sandbox or VM and its own client.
+	// PoliciesExemptClient is true if nothing stands between a sandbox or VM and its own client.
 	PoliciesExemptClient bool
 	// SandboxAcceptsVMs is true if a pod that requires a sandbox may be a VM.
 	SandboxAcceptsVMs bool

@@ -25,8 +25,8 @@ type Burst struct {
 	PodSelector metav1.LabelSelector `json:"podSelector,omitzero"`
 	// After is the delay before an unschedulable pod bursts.
 	After *metav1.Duration `json:"after,omitempty"`
-	// IgnoreNetworkPolicies lets pods burst even if they would lose the protection of a NetworkPolicy, or of a policy of
-	// Cilium or Calico, or if Cilium would not recognize them in the policy of a regular pod.
+	// IgnoreNetworkPolicies lets pods burst even if they would lose the protection of a NetworkPolicy, or of a policy that
+	// no client enforces, or if Cilium would not recognize them in the policy of a regular pod.
 	IgnoreNetworkPolicies bool `json:"ignoreNetworkPolicies,omitempty"`
 	// IgnoreServices lets pods burst even if the traffic of a Service may miss them: without the pod network, with a
 	// traffic policy Local, or from a load balancer that targets pods. Set it only if their callers can reach them.

@@ -134,7 +134,7 @@ type VirtualNode struct {
 	// network cni/netbridge.
 	BurstCIDR string `json:"burstCIDR,omitempty"`
 	// PoliciesExemptClient lets new sandboxes and VMs reach their own Nomad client and its name server, whatever their
-	// NetworkPolicies say. Other pods always can.
+	// NetworkPolicies say. Untrusted code then reaches its client and link-local addresses, too. Other pods always can.
 	PoliciesExemptClient bool `json:"policiesExemptClient,omitempty"`
 	// SandboxAcceptsVMs lets the pods of a namespace with the label nomad-kubelet.io/run=sandbox be VMs. Otherwise, they
 	// must run in gVisor.

@@ -20,11 +20,13 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		a.readiness.setPolicies(false)
 		return nil
 	}
+	a.publishOverlayAddress()
 	e := &policy.Enforcer{
 		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge, VMs: a.localVMs,
 		Changed: a.policiesChanged, Log: a.Log.Named("policies"), NameServer: a.Config.DNS.Address,
 		ClusterDNS: func() []netip.Addr { return ptr.Deref(a.clusterDNS.Load(), nil) },
 		Probe:      a.nameServer.firewall.address,
+		Host:       func() netip.Addr { return ptr.Deref(a.overlayAddress.Load(), netip.Addr{}) },
 	}
 	e.Report = a.reportPolicies
 	go func() {
@@ -33,6 +35,13 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		}
 	}()
 	return nftwatch.Tables(ctx, e.Log, func(what string) { notify(e.Changed, what) }, policyrules.Table)
+}
+
+// publishOverlayAddress passes a new address on to the enforcer.
+func (a *Agent) publishOverlayAddress() {
+	if was := a.overlayAddress.Swap(new(a.state.Own.Host)); was != nil && *was != a.state.Own.Host {
+		notify(a.policiesChanged, "the overlay address has changed")
+	}
 }
 
 // reportPolicies takes a result of the enforcer.
@@ -52,6 +61,7 @@ func (a *Agent) reconcilePolicies() error {
 	if !a.Config.NetworkPolicies {
 		return policyrules.Remove()
 	}
+	a.publishOverlayAddress()
 	if err := a.policyErr.Load(); err != nil {
 		return *err
 	}

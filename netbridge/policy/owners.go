@@ -12,6 +12,9 @@ import (
 
 const modes = policytable.Open | policytable.Checked
 
+// ofAllPods are the compiler's flags that also count for a pod that is not confined.
+const ofAllPods = modes | policytable.LimitsEgress | policytable.ServesDNS
+
 // local is an assigned address of this client.
 type local struct {
 	ipam.Entry
@@ -35,7 +38,7 @@ func (l local) flags() policytable.Flags {
 	if l.job.confined {
 		flags = flags&^policytable.Exempt | policytable.Confined
 	} else if l.job.id != "" {
-		flags = flags&modes | policytable.Exempt
+		flags = flags&ofAllPods | policytable.Exempt
 	}
 	if l.job.id != "" && l.uid() == "" {
 		flags = flags&^modes | policytable.Open // an ordinary Nomad job

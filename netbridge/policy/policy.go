@@ -63,6 +63,8 @@ type Enforcer struct {
 	// cluster's names. Both are optional.
 	NameServer netip.Addr
 	ClusterDNS func() []netip.Addr
+	// Host, if set, returns the overlay address of the client, or the zero value.
+	Host func() netip.Addr
 	// Probe, if set, returns the address from which the agent checks the name server, or the zero value.
 	Probe func() netip.Addr
 	// VMs, if set, returns the second address of each allocation whose VM keeps its address.
@@ -163,11 +165,13 @@ func (e *Enforcer) reconcile(ctx context.Context) (synced bool, err error) {
 	}
 
 	in := state.identify(locals, gate)
-	in.DNS = state.dnsTargets(e.nameServers())
+	if in.DNS = state.dnsTargets(e.nameServers()); e.Host != nil {
+		in.Client = e.Host()
+	}
 	out := e.compiler.compile(in, state, have)
 	for address, flags := range out.Gate {
 		if gate[address]&policytable.Confined == 0 {
-			flags &= modes
+			flags &= ofAllPods
 		}
 		gate[address] |= flags
 	}

@@ -34,7 +34,7 @@ func ReadAccesses() Accesses {
 	}
 	accesses := Accesses{}
 	for address, flags := range gate {
-		if flags &^= policytable.Open | policytable.Checked; flags != 0 {
+		if flags &= policytable.Flags(Exempt | Confined | ResolvesUDP | ResolvesTCP | NameServer); flags != 0 {
 			accesses[address] = Access(flags)
 		}
 	}

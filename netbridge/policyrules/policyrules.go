@@ -6,7 +6,8 @@
 //
 // The table is "ip netbridge-policies". Its set open has the pods that no policy selects, and its set checked has the
 // other pods. The CNI plugin takes a new pod's address out of both, and deletes its conntrack entries. A second chain
-// checks connections to the client itself. Pods in the set exempt pass, and those in confined are checked.
+// checks connections to the client itself. Pods in the set exempt pass, and those in confined are checked. A third
+// chain applies the ingress rules to the connections that the client begins.
 package policyrules
 
 import (

@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/versions"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/fence"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/mounter"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/nvidiaruntime"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/pidhold"
@@ -134,6 +135,7 @@ func Run(ctx context.Context, version string, log hclog.Logger) error {
 		return err
 	}
 	a.resumeVMs()
+	g.Go(func() error { fence.Keep(ctx, log); return nil })
 	a.tidyStore(ctx)
 	g.Go(func() error { a.removeDiskContainers(ctx); return nil })
 	g.Go(func() error { return a.Serve(ctx, l) })

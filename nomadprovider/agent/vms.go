@@ -223,6 +223,9 @@ func (a *Agent) runVM(ctx context.Context, allocation, dir string, config *vmCon
 			if err := podfiles.Await(ctx, allocation); err != nil {
 				return err
 			}
+			if err := config.raiseFence(ctx, a, allocation); err != nil {
+				return err
+			}
 			return a.runs.awaitPoliciesOfVM(ctx, name, config.Address)
 		},
 		Deadline: func() time.Time { return a.runs.graceEnd(allocation) },

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fencespec"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/inputs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlimits"
@@ -86,6 +87,8 @@ type VM struct {
 	Guest *Guest `json:"guest,omitempty"`
 	// NameServers are the pod's DNS servers, if Guest is nil. Without them, qemu asks the server of the Nomad client.
 	NameServers []string `json:"nameServers,omitempty"`
+	// Fence is set for untrusted code. The job of such a VM requires an agent that knows it.
+	Fence *fencespec.Spec `json:"fence,omitempty"`
 	// Image is the disk image to fetch, or nil if there is none.
 	Image *Image `json:"image,omitempty"`
 	// CDs are the CD images to fetch. They and Machine need [InputsProtocol].

@@ -122,7 +122,7 @@ func (w *Writer) encode(
 // newVM converts v to the agent's format. It looks up the registry user name and password in the values map.
 func newVM(v *translate.VM, values map[string][]byte) *agentapi.VM {
 	out := &agentapi.VM{Task: v.Task, Log: v.Log, Lifecycle: v.Lifecycle, Address: v.Address, Command: v.Command}
-	out.Machine, out.Limits, out.NameServers = v.Machine, v.Limits, v.NameServers
+	out.Machine, out.Limits, out.NameServers, out.Fence = v.Machine, v.Limits, v.NameServers, v.Fence
 	for _, cd := range v.CDs {
 		out.CDs = append(out.CDs, agentapi.Image{
 			Source: cd.Source, Checksum: cd.Checksum, Policy: cd.Policy, PrivateHosts: cd.PrivateHosts,

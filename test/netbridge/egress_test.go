@@ -137,7 +137,8 @@ spec:
       readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
       lifecycle: {preStop: {httpGet: {port: 8080, path: /hook}}}`, name, placement, who))
 	}
-	s.awaitReady("caged", "exempt", "runc")
+	s.apply(untrusted)
+	s.awaitReady("caged", "exempt", "runc", "untrusted")
 	var log bytes.Buffer
 	follow := exec.CommandContext(t.Context(), "kubectl", "--kubeconfig", c.KubeconfigFile(), "logs", "-f", "caged")
 	follow.Stdout, follow.Stderr = &log, &log
@@ -148,11 +149,47 @@ spec:
 	s.reaches("exempt", s.everything()...)
 	s.reaches("runc", s.everything()...)
 	s.checkPortForward("caged")
+	for _, pod := range []string{"caged", "runc"} { // as a Nomad job in the client's network
+		if conn, err := net.DialTimeout("tcp4", s.get(pod, "{.status.podIP}")+":8080", 200*time.Millisecond); err == nil {
+			conn.Close()
+			t.Errorf("the client reaches %s, which admits nobody", pod)
+		}
+	}
 	kubectl(t, c, "delete", "pod", "-l", "caged")
 	if err := follow.Wait(); !strings.Contains(log.String(), "url:/hook") {
 		t.Errorf("the sandbox has not got its hook (error: %v):\n%s", err, &log)
 	}
+	s.checkFence()
 	kubectl(t, c, "delete", "networkpolicy", "caged")
+}
+
+// untrusted is a pod with the node selector that a namespace with the label run=sandbox gives it.
+const untrusted = `
+apiVersion: v1
+kind: Pod
+metadata: {name: untrusted}
+spec:
+  runtimeClassName: nomad-sandbox
+  nodeSelector: {nomad-kubelet.io/sandbox: "true"}
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: c
+      image: busybox:1.36
+      command: [httpd, -f, -p, "8080"]
+      readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}`
+
+// checkFence begins with a ready pod [untrusted], which no policy selects.
+func (s egressScene) checkFence() {
+	s.reaches("untrusted", "udp", "tcp")
+	s.allow(`{to: [{ipBlock: {cidr: ` + s.addresses[0] + `/32}}], ports: [{port: 54, endPort: 65535}]}`)
+	kubectl(s.T, s.c, "label", "pod", "untrusted", "caged=true")
+	s.reaches("untrusted", s.addresses[0])
+	kubectl(s.T, s.c, "label", "pod", "untrusted", "caged-")
+	if out, err := exec.Command("nft", "delete", "table", "ip", "nomad-kubelet-fence").CombinedOutput(); err != nil {
+		s.Fatalf("%v: %s", err, out)
+	}
+	s.reaches("untrusted", "udp", "tcp")
+	kubectl(s.T, s.c, "delete", "pod", "untrusted", "--wait=false")
 }
 
 func (s egressScene) checkPortForward(pod string) {
@@ -177,8 +214,11 @@ func TestEgressOfVM(t *testing.T) {
 	here.Run("ip link set lo up")
 	tap := func(c *config.Config) {
 		c.VirtualNodes[0].Runtimes = map[string]translate.Runtime{
-			"nomad-vm": {Driver: "qemu", Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap}},
+			"nomad-vm": {
+				Driver: "qemu", AllowEmulation: true, Config: map[string]any{translate.ConfigNetwork: translate.VMNetworkTap},
+			},
 		}
+		c.VirtualNodes[0].SandboxAcceptsVMs = true
 	}
 	c, _ := startCluster(t, harness.Reserve(t), devcluster.Options{PodNetwork: true, VMImage: true, Configure: tap})
 	s := newEgressScene(t, c)
@@ -191,6 +231,7 @@ metadata:
   annotations: {%s: %s, %s: %s, %s: console=ttyS0 quiet no_timer_check, %s: agent}
 spec:
   runtimeClassName: nomad-vm
+  nodeSelector: {nomad-kubelet.io/sandbox: "true"}
   nodeName: %s
   terminationGracePeriodSeconds: 1
   containers:
@@ -205,6 +246,10 @@ spec:
 	kubectl(t, c, "exec", "vm", "--", "sh", "-ec", `udhcpc -i eth0 -s /bin/true -n -q -f; mkdir -p /www/cgi-bin
 		printf '#!/bin/sh\necho\necho $REMOTE_ADDR\n' >/www`+who+`; chmod +x /www`+who)
 	s.checkPortForward("vm")
+	kubectl(t, c, "label", "pod", "vm", "caged-") // only the fence is left
+	s.reaches("vm", "udp", "tcp")
+	kubectl(t, c, "label", "pod", "vm", "caged=true")
+	s.reaches("vm")
 	t.Run("VMs wait for their policies", func(t *testing.T) { testVMsAwaitPolicies(t, c) })
 	t.Run("lost API server", func(t *testing.T) { testLostAPIServer(t, c, here) })
 }

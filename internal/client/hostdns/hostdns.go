@@ -37,6 +37,18 @@ func File() (path string, stub bool) {
 	return upstreamFile, true
 }
 
+// Servers returns the name servers in [File].
+func Servers() (servers []netip.Addr) {
+	path, _ := File()
+	text, _ := os.ReadFile(path) // a missing file names no server
+	for _, match := range nameServer.FindAllSubmatch(text, -1) {
+		if address, err := netip.ParseAddr(string(match[1])); err == nil {
+			servers = append(servers, address)
+		}
+	}
+	return servers
+}
+
 // RedirectStub sends the traffic for systemd-resolved's address to an IPv4 name server. qemu's user network needs this,
 // because it always asks the first server in /etc/resolv.conf.
 //

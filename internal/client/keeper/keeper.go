@@ -148,7 +148,9 @@ func Run() error {
 		k.kernel = &sandbox{Boot: b}
 	}
 	go func() {
-		k.bootErr = k.kernel.boot()
+		if k.bootErr = raiseFence(b); k.bootErr == nil {
+			k.bootErr = k.kernel.boot()
+		}
 		close(k.booted)
 	}()
 	for {

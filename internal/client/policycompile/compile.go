@@ -42,6 +42,9 @@ type Input struct {
 	// Policies are by namespace.
 	Policies map[string][]*Policy
 	DNS      []DNSTarget
+	// Client is the overlay address, from which the client calls the pods on other machines. An ingress rule that has it
+	// also admits the client's other addresses, from which it calls its own pods.
+	Client netip.Addr
 }
 
 // Output is the result of [Compile].
@@ -140,12 +143,18 @@ func (t *tenant) addPod(address netip.Addr) {
 			p.chains[d] = t.podChain(d, pod, rulesOf(selected, d))
 		}
 		p.flags = policytable.Checked | t.resolves(rulesOf(selected, policytable.Egress))
+		if slices.ContainsFunc(selected, func(p *Policy) bool { return p.limits[policytable.Egress] }) {
+			p.flags |= policytable.LimitsEgress
+		}
 		t.profiles[string(key)] = p
 	}
 	for _, chain := range p.chains {
 		for _, r := range t.out.Program.Chains[chain].Rules {
 			t.spend(pathSteps * len(t.out.Program.Sets[r.Set].Chains))
 		}
+	}
+	if slices.ContainsFunc(t.DNS, func(d DNSTarget) bool { return d.server.address == address }) {
+		p.flags |= policytable.ServesDNS
 	}
 	t.out.Program.Pods[address], t.out.Gate[address] = p.chains, p.flags
 }
@@ -190,7 +199,7 @@ func (t *tenant) podChain(d policytable.Direction, pod *Pod, rules []*rule) stri
 		}
 		t.spend(len(r.ports))
 	}
-	out := append(t.allow(withoutPorts), t.lookups(policytable.Endpoints, named)...)
+	out := append(t.allow(d, withoutPorts), t.lookups(policytable.Endpoints, named)...)
 	for _, protocol := range slices.Sorted(maps.Keys(bounds)) {
 		out = append(out, policytable.Rule{Set: t.portMap(d, bounds[protocol]), Protocol: protocol})
 	}
@@ -208,7 +217,7 @@ func (t *tenant) portMap(d policytable.Direction, bounds []bound) policytable.Se
 		}
 		if next := bounds[i+1].port; next > b.port && len(covering) > 0 && t.spend(pieceSteps+len(covering)) {
 			keys := policytable.Interval(uint16(b.port), uint16(next-1))
-			chain := t.chain(d, t.allow(slices.Collect(maps.Keys(covering))))
+			chain := t.chain(d, t.allow(d, slices.Collect(maps.Keys(covering))))
 			set.Keys, set.Chains[keys[0]] = append(set.Keys, keys...), chain
 			fmt.Fprintln(&text, b.port, next, chain)
 		}

@@ -96,7 +96,7 @@ func (t *tenant) sourcesOf(r *rule, named port) (sources []source) {
 }
 
 // allow returns the lookups for the peers of the rules.
-func (t *tenant) allow(rules []*rule) []policytable.Rule {
+func (t *tenant) allow(d policytable.Direction, rules []*rule) []policytable.Rule {
 	if slices.ContainsFunc(rules, func(r *rule) bool { return r.anyone }) {
 		return []policytable.Rule{{}}
 	}
@@ -110,7 +110,12 @@ func (t *tenant) allow(rules []*rule) []policytable.Rule {
 			}
 		}
 	}
-	return append(t.lookups(policytable.Peers, groups), t.lookups(policytable.Ranges, blocks)...)
+	out := append(t.lookups(policytable.Peers, groups), t.lookups(policytable.Ranges, blocks)...)
+	if d == policytable.Ingress && t.Client.IsValid() &&
+		slices.ContainsFunc(blocks, func(s source) bool { return t.hasMember(s.peer, member{address: t.Client}) }) {
+		out = append(out, policytable.Rule{Client: true})
+	}
+	return out
 }
 
 func (t *tenant) lookups(kind policytable.Kind, sources []source) (rules []policytable.Rule) {

@@ -15,7 +15,7 @@ import (
 )
 
 // Flags are the sets of the gate that have an address. netbridge/policyrules explains them, and has their values.
-type Flags uint8
+type Flags uint16
 
 // An address that is neither Open nor Checked is isolated.
 const (
@@ -26,15 +26,19 @@ const (
 	NameServer
 	Open
 	Checked
+	// LimitsEgress is a pod with a policy for egress. That decides about the packets with the tag [Held].
+	LimitsEgress
+	// ServesDNS is a pod of the cluster's DNS. The client's name server reaches it under any policy.
+	ServesDNS
 )
 
 // Gate has the flags of the client's addresses.
 type Gate map[netip.Addr]Flags
 
-// The programs of all releases write these sets.
+// The programs of all releases write these sets. Those of earlier ones lack the last two.
 var gateSets = map[SetName]Flags{
 	"open": Open, "checked": Checked, "exempt": Exempt, "confined": Confined, "resolves-udp": ResolvesUDP,
-	"resolves-tcp": ResolvesTCP, "name-server": NameServer,
+	"resolves-tcp": ResolvesTCP, "name-server": NameServer, "limits-egress": LimitsEgress, "serves-dns": ServesDNS,
 }
 
 func (f Flags) set() (name string) {

@@ -44,6 +44,8 @@ type Rule struct {
 	Set SetName
 	// Protocol is that of a set of [Ports]. Such a rule leaves the decision to another chain, so it must follow the others.
 	Protocol uint8
+	// Client allows all addresses of the Nomad client, in place of a set.
+	Client bool
 }
 
 // Kind is the type of a set.

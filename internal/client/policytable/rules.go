@@ -11,9 +11,26 @@ import (
 )
 
 // The chains that do not depend on the policies.
-const forwarded, delivered, checkClient = "forwarded", "delivered", "check_client"
+const (
+	forwarded, delivered, checkClient = "forwarded", "delivered", "check_client"
+	sent, releasing, checkHeld        = "sent", "releasing", "check_held"
+)
 
-var hooks = map[string]*nftables.ChainHook{forwarded: nftables.ChainHookForward, delivered: nftables.ChainHookInput}
+// Package fence gives the tag Held to the packets of untrusted pods that it would drop. The chain with ReleasePriority,
+// in the hook prerouting after NAT, can take it off.
+const Held, ReleasePriority = 0x6e6b0002, -85
+
+type hook struct {
+	at       *nftables.ChainHook
+	priority nftables.ChainPriority
+}
+
+var hooks = map[string]hook{
+	forwarded: {at: nftables.ChainHookForward}, delivered: {at: nftables.ChainHookInput},
+	// In the hook output, a packet for a Service or a host port still has the device of its first route.
+	sent:      {at: nftables.ChainHookPostrouting},
+	releasing: {nftables.ChainHookPrerouting, ReleasePriority},
+}
 
 // check is the chain that returns if the local pod's policies allow the packet, and drops it otherwise.
 func (d Direction) check() string { return "check_" + d.String() }
@@ -27,13 +44,13 @@ func (d Direction) fields() (local, peer nftrule.Field) {
 	return nftrule.Source, nftrule.Destination
 }
 
-// comment ends each chain. Raise the version when any rule in this file changes, so that the agent rewrites the chains.
+// comment ends each chain. Raise the version when a chain in this file changes, so that the agent rewrites it.
 func comment(bridge string) string { return "version 1, " + bridge }
 
 // fixedChains returns the rules that lead to the program.
 //
 // The CNI plugin of release 225e771f replaces the two base chains with rules for a queue, unless it can decode them,
-// and finds 7 and 11 rules.
+// and finds 7 and 11 rules. The agents of earlier releases also count those of the first. So new rules get new chains.
 func fixedChains(bridge string) map[string][]nftrule.Rule {
 	const source, destination = nftrule.Source, nftrule.Destination
 	all, accept, drop := nftrule.All, nftrule.Accept(), nftrule.Drop()
@@ -70,6 +87,22 @@ func fixedChains(bridge string) map[string][]nftrule.Rule {
 		drop,
 	}
 	chains[checkClient] = []nftrule.Rule{nftrule.Jump(Egress.check()), accept}
+	// Each Nomad job can have the client's network. Probes, hooks and port-forward begin inside the pod's.
+	asksDNS := func(protocol byte) nftrule.Rule {
+		return all(destination.In(ServesDNS.set()), nftrule.OriginalPort(protocol, 53), accept)
+	}
+	chains[sent] = []nftrule.Rule{
+		established,
+		all(nftrule.FromAnyDevice(), accept),
+		all(nftrule.NotTo(bridge), accept),
+		all(destination.In(Open.set()), accept),
+		all(destination.NotIn(Checked.set()), drop),
+		asksDNS(unix.IPPROTO_UDP),
+		asksDNS(unix.IPPROTO_TCP),
+		nftrule.Jump(Ingress.check()),
+	}
+	chains[releasing] = []nftrule.Rule{all(nftrule.Tagged(Held), source.In(LimitsEgress.set()), nftrule.Jump(checkHeld))}
+	chains[checkHeld] = []nftrule.Rule{nftrule.Jump(Egress.check()), nftrule.Tag(0)}
 	return chains
 }
 
@@ -82,6 +115,9 @@ func (c Chain) rules() (rules []nftrule.Rule) {
 	_, peer := c.Direction.fields()
 	for _, r := range c.Rules {
 		rule := nftrule.Return()
+		if r.Client {
+			rule = nftrule.All(peer.Local(), rule)
+		}
 		switch r.Set.kind() {
 		case Peers, Ranges:
 			rule = nftrule.All(peer.In(string(r.Set)), rule)

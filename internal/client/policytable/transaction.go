@@ -40,9 +40,9 @@ func (t *transaction) commit() error {
 }
 
 func (t *transaction) chain(name string) *nftables.Chain {
-	c := &nftables.Chain{Table: t.table, Name: name, Hooknum: hooks[name]}
+	c := &nftables.Chain{Table: t.table, Name: name, Hooknum: hooks[name].at}
 	if c.Hooknum != nil {
-		c.Type, c.Priority = nftables.ChainTypeFilter, nftables.ChainPriorityFilter
+		c.Type, c.Priority = nftables.ChainTypeFilter, new(hooks[name].priority)
 	}
 	return c
 }

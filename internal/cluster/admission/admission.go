@@ -21,6 +21,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/fencespec"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -33,6 +34,8 @@ type Record struct {
 	Sandbox     bool   `json:"sandbox,omitempty"`
 	VMPod       bool   `json:"vmPod,omitempty"`
 	HostNetwork bool   `json:"hostNetwork,omitempty"`
+	// Network is missing in the job of an earlier release, which did not check the policies of each pod.
+	Network translate.NetworkMode `json:"network,omitempty"`
 	// Annotations has the pod's [annotations.Fixed].
 	Annotations map[string]string `json:"annotations,omitempty"`
 	// Mounts has the IDs of the volumes that the agent prepares.
@@ -56,6 +59,8 @@ type Record struct {
 	Volumes map[string]Volume `json:"volumes,omitempty"`
 	// LANDevice is the client's device for the VM's second card.
 	LANDevice string `json:"lanDevice,omitempty"`
+	// Fence is set for untrusted code.
+	Fence *fencespec.Spec `json:"fence,omitempty"`
 	// Address is the one that the VM keeps, or zero.
 	Address netip.Addr `json:"address,omitzero"`
 
@@ -113,6 +118,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 	if r.Driver == translate.DriverQemu {
 		result.Job.Constraints = append(result.Job.Constraints, needsKVM...)
 		r.Definition, r.CDs, r.Volumes = result.Files.VM.Definition, len(result.Files.VM.CDs), volumesOf(in.Claims)
+		r.Fence = result.Files.VM.Fence
 		if g := result.Files.VM.Guest; g != nil && g.LAN != nil {
 			r.LANDevice = g.LAN.Device
 		}
@@ -122,6 +128,7 @@ func Admit(pod *corev1.Pod, in translate.Inputs) (*translate.Result, error) {
 			}
 		}
 	}
+	r.Network = cmp.Or(in.Node.Network, translate.NetworkBridge)
 	r.addMounts(pod, in, result.Mounts)
 	if in.Resizable {
 		r.Sizing = newSizing(pod, in.Node)

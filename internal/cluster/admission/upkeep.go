@@ -82,6 +82,7 @@ func (r Record) Upkeep(current *corev1.Pod, in translate.Inputs) (*translate.Res
 		return result, err
 	}
 	vm := result.Files.VM
+	vm.Fence = r.Fence
 	if len(vm.CDs) != r.CDs {
 		if vm.CDs = nil; !started(pod) {
 			return nil, missing("annotation %s must have %d valid URLs, as when the pod was admitted",

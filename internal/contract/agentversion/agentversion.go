@@ -48,6 +48,7 @@ const (
 	VMCommand      = 8 // uploads, LANs, and a suspend on request
 
 	// The seventh release
+	Fence     = 9 // keeps untrusted pods from their client
 	LocalLogs = 9 // reads the files of Docker's log driver "local", and copies them for log agents
 	KeptLogs  = 9 // keeps the logs of a pod after its allocation
 )

@@ -3,6 +3,8 @@
 // The runtime and the guest program import this package, so it must not import net.
 package podkernel
 
+import "github.com/nomad-kubelet/nomad-kubelet/internal/contract/fencespec"
+
 // Spec is the part of a container's instructions that the pod's kernel gets instead of Docker. It is stored in jobs.
 // The rule of package runtimespec applies: no field refers to a resource of the client.
 type Spec struct {
@@ -27,6 +29,8 @@ type Pod struct {
 	SharePID bool `json:"sharePID,omitempty"`
 	// Held are the volumes that the kernel keeps in a file system of its own.
 	Held []Volume `json:"held,omitempty"`
+	// Fence is set for untrusted code.
+	Fence *fencespec.Spec `json:"fence,omitempty"`
 
 	// The other fields are for a VM.
 
