@@ -89,8 +89,7 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch]
-  # Create an event for pods with NetworkPolicies, if they are not enforced on Nomad
-  # clients.
+  # Refuse the pods with NetworkPolicies, if they are not enforced on Nomad clients.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]

@@ -275,10 +275,13 @@ rules:
     verbs: [list, watch, update]
   # Read the labels of a pod's namespace, and warn about its labels that have no effect.
   - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
-  # Refuse the pods that a policy of Cilium or Calico selects.
+  # Refuse the pods that one of these policies selects, here and on their node. No Nomad client enforces them.
   - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
   - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
   - {apiGroups: [projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

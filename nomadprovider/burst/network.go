@@ -1,13 +1,13 @@
 package burst
 
 import (
-	"cmp"
 	"context"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/traps"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
@@ -43,7 +43,7 @@ func (c *controller) checkServices(pod *corev1.Pod, n *Node) *refusal {
 	return nil
 }
 
-// checkCNIPolicies refuses a pod if a policy of Cilium or Calico may select it, or if Cilium would not
+// checkCNIPolicies refuses a pod if a policy that no client enforces may select it, or if Cilium would not
 // recognize it in the policy of a regular pod.
 func (c *controller) checkCNIPolicies(ctx context.Context, pod *corev1.Pod, n *Node) *refusal {
 	if n.Burst.IgnoreNetworkPolicies {
@@ -54,21 +54,19 @@ func (c *controller) checkCNIPolicies(ctx context.Context, pod *corev1.Pod, n *N
 	if err == nil {
 		policy, err = c.cniPolicies.Find(ctx, pod, ns)
 	}
-	if policy == "" && (err == nil || apierrors.IsForbidden(err)) {
-		m, unread := c.cniPolicies.FindPeer(ctx, pod, n.PodRange())
-		if m != nil {
+	if policy == "" && err == nil {
+		var m *cnipolicy.Mismatch
+		if m, err = c.cniPolicies.FindPeer(ctx, pod, n.PodRange()); m != nil {
 			return refuseForNow("cilium_peer", "%s %s: %s, or set burst.ignoreNetworkPolicies", m.Policy, m.Problem, m.Fix)
 		}
-		err = cmp.Or(unread, err)
 	}
 	switch {
 	case apierrors.IsForbidden(err):
-		// The role of the first release lacks the permission. Its pods must keep bursting.
-		c.warnOnce(pod, "BurstUnchecked", "Cannot check whether a policy of Cilium or Calico selects the pod: "+
-			"upgrade the Helm chart: %v", err)
+		return refuseForNow("cni_policy_unknown", "may not read the network policies that could select the pod: "+
+			"upgrade the Helm chart, or set burst.ignoreNetworkPolicies: %v", err)
 	case err != nil:
-		return refuseForNow("cni_policy_unknown", "cannot read the policies of Cilium or Calico: repair their API, "+
-			"or set burst.ignoreNetworkPolicies: %v", err)
+		return refuseForNow("cni_policy_unknown", "cannot read the network policies that could select the pod: "+
+			"repair their API, or set burst.ignoreNetworkPolicies: %v", err)
 	case policy != "":
 		return refuseForNow("cni_policy", "%s may select the pod, and Nomad clients do not enforce it: "+
 			"replace it with a Kubernetes NetworkPolicy, or set burst.ignoreNetworkPolicies", policy)

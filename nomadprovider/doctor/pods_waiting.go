@@ -26,7 +26,9 @@ const (
 )
 
 // rejections are the reasons with which nomad-kubelet rejects a pod (nomadprovider/pods/internal/status).
-var rejections = []string{"UnsupportedByNomad", "ProjectionTooLarge", "NomadRejectedJob", "NodePorts"}
+var rejections = []string{
+	"UnsupportedByNomad", "ProjectionTooLarge", "NomadRejectedJob", "NodePorts", "NetworkPolicyUnsupported",
+}
 
 // wantsNomad reports whether a pod without a Node asks for a virtual node, even if it lacks the toleration.
 func wantsNomad(pod *corev1.Pod, nodes []podfit.Node, own site.Name) bool {

@@ -42,7 +42,7 @@ var permissions = []permission{
 	{resource: "services", verbs: []string{"get", "list", "watch"},
 		breaks: "pods get no environment variables for Services"},
 	{group: "networking.k8s.io", resource: "networkpolicies", verbs: []string{"list", "watch"},
-		breaks: "no event warns that a pod's NetworkPolicies are not enforced"},
+		breaks: "pods do not start without the pod network"},
 	{group: "authentication.k8s.io", resource: "tokenreviews", verbs: []string{"create"},
 		breaks: "kubectl logs and exec are rejected"},
 	{group: "authorization.k8s.io", resource: "subjectaccessreviews", verbs: []string{"create"},

@@ -194,6 +194,9 @@ func (c *Controller) Run(ctx context.Context) {
 	wg.Go(func() { c.cleaner.WatchLeftovers(ctx) })
 	wg.Go(func() { c.policies.Run(ctx) })
 	wg.Go(func() { c.logs.Run(ctx) })
+	wg.Go(func() {
+		c.starter.policies.run(ctx, func(err error) { c.Log.Warn("reading network policies failed, retrying", "error", err) })
+	})
 	warner := &traps.Warner{
 		Finder: traps.Finder{
 			Kube: c.Kube, Ours: func(node string) bool { return c.pods.nodes[node] != nil },

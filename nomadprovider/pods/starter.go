@@ -57,6 +57,7 @@ type starter struct {
 	once      *podevents.Recorder
 	deliverer *deliverer
 	placer    *placer
+	policies  *policyGuard
 
 	invalidJobs perpod.Map[bool]
 	retries     backoffs
@@ -65,6 +66,7 @@ type starter struct {
 func (sr *starter) forget(uid types.UID) {
 	sr.retries.Forget(uid)
 	sr.invalidJobs.Forget(uid)
+	sr.policies.arrived.Forget(uid)
 }
 
 // start creates and registers a pod's job.
@@ -97,6 +99,9 @@ func (sr *starter) start(ctx context.Context, p *pass.Pass) (time.Duration, erro
 	}
 	if !ready {
 		return 0, nil
+	}
+	if ready, retry, err := sr.admitPolicies(ctx, p); !ready {
+		return retry, err
 	}
 	if ready, err := sr.admitAddress(ctx, p, result.Job); !ready || err != nil {
 		return 0, err

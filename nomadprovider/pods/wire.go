@@ -112,7 +112,8 @@ func addSteps(c *Controller) {
 		fleet: c.Fleet, clock: c.Clock, recorder: c.Recorder, cluster: c.Cluster, ledger: c.Ledger, kube: c.Kube,
 		jobs: c.jobs, status: c.status, pods: c.pods, queue: c.queue, marks: c.marks, claims: c.claims,
 		objects: c.objects, writer: c.writer, once: c.once, deliverer: c.deliverer, placer: c.placer,
-		macs: podmac.New(c.Kube, c.Caches, cmp.Or(c.Config, &config.Config{}).Site, c.RequeueWaiting),
+		macs:     podmac.New(c.Kube, c.Caches, cmp.Or(c.Config, &config.Config{}).Site, c.RequeueWaiting),
+		policies: newPolicyGuard(c),
 	}
 	c.resizer = &resizer{
 		fleet: c.Fleet, cluster: c.Cluster, jobs: c.jobs, queue: c.queue, marks: c.marks, deliverer: c.deliverer,

@@ -117,12 +117,9 @@ func TestRefusalsOfCiliumAndCalico(t *testing.T) {
 	}
 	s.awaitReady("free", 0, 1)
 	other.awaitReady("cnp", 0, 1)
-	if n := s.events("", "BurstUnchecked", ""); n > 0 {
-		t.Errorf("got %d warnings of a missing permission", n)
-	}
 }
 
-// With the permissions of the first release, pods burst as before. They get a warning if the cluster has such a CRD.
+// With the permissions of the first release, pods burst as before, unless the cluster has such a CRD.
 // With the new permissions, a pod bursts when its policy is deleted.
 func TestRoleOfFirstRelease(t *testing.T) {
 	const api, kind = "projectcalico.org/v3", "GlobalNetworkPolicy"
@@ -147,11 +144,8 @@ func TestRoleOfFirstRelease(t *testing.T) {
 	s.policyCRD(api, kind, "Cluster")
 	s.apply(api, kind, "all", "spec: {selector: all()}")
 	s.pod("unchecked", 100)
-	s.awaitReady("unchecked", 0, 1)
-	if !within(5*time.Second, func() bool { return s.events("unchecked", "BurstUnchecked", "Helm chart") == 1 }) ||
-		s.events("before", "BurstUnchecked", "") > 0 {
-		t.Fatal("want one warning, only for the pod after the CRD")
-	}
+	s.wantRefused("unchecked", "upgrade the Helm chart")
+	s.kubectl("delete", "pod", "unchecked")
 	s.restoreManifests()
 	s.pod("held", 100)
 	s.wantRefused("held", kind+" all")

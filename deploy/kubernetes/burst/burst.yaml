@@ -121,10 +121,13 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [patch]}
   # Evaluate burst.namespaceSelector.
   - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
-  # Hold back the pods that a policy of Cilium or Calico selects.
+  # Hold back the pods that one of these policies selects.
   - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
   - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
   - {apiGroups: [projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+    verbs: [list]
   # Move pods back, if their workload has all its replicas.
   - {apiGroups: [apps], resources: [replicasets, statefulsets], verbs: [get]}
 ---

@@ -70,7 +70,8 @@ func (m *manifests) newCase(p dryRunPod, to target, run offload.Mode, neighbours
 		}
 	}
 	m.storage.bindClaims(&c, run)
-	if in.Node.NetworkPolicies || spec.HostNetwork || m.ignoresPolicies[pod.Namespace] {
+	offline := run == "" && pod.Annotations[translate.AnnotationSandboxNetwork] == "none"
+	if in.Node.NetworkPolicies || spec.HostNetwork || offline || m.ignoresPolicies[pod.Namespace] {
 		return c
 	}
 	policies := m.policies[pod.Namespace]
@@ -78,7 +79,7 @@ func (m *manifests) newCase(p dryRunPod, to target, run offload.Mode, neighbours
 	if c.losesPolicy = i >= 0; c.losesPolicy {
 		const field = "metadata.labels"
 		text := fmt.Sprintf("NetworkPolicy %.253s selects the pod, and the node does not enforce it", policies[i].name)
-		if run == "" {
+		if run == "" && to.node.Network == translate.NetworkNetbridge { // the operator has turned the policies off
 			c.notes = append(c.notes, translate.Note{Field: field, Message: text})
 		} else {
 			c.rejections = append(c.rejections, translate.Rejection{Field: field, Reason: text + ": " + fixPolicy(to.node)})

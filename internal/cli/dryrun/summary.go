@@ -75,7 +75,7 @@ func (s *dryRunSummary) write(w io.Writer) error {
 		{s.unchecked, "Skipped objects whose pods, if any, are not checked", ""},
 		{s.slips, "Labels, annotations and claims of VMs that have no effect", "; see the warnings"},
 		{s.rejectedClaims, "Other claims that get no volume", ""},
-		{s.losePolicy, "Workloads that a labelled namespace refuses for their NetworkPolicy", "; " + fixPolicy(s.node)},
+		{s.losePolicy, "Workloads whose NetworkPolicy the node does not enforce", "; " + fixPolicy(s.node)},
 		{s.found[podfit.NodeLabels] + s.found[podfit.MissingTopology], "Workloads whose scheduling rules the node cannot meet",
 			"; a labelled namespace refuses them"},
 		{s.found[podfit.FewReplicas], "Workloads of which some pods would stay Pending", "; see the warnings"},

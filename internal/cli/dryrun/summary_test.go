@@ -159,7 +159,7 @@ func TestChartVerdicts(t *testing.T) {
 		"DaemonSet, sandbox": {plain + agent, "--run sandbox", false, "No additional hostAccess"},
 		"overhead":           {plain, "--run sandbox -o json", true, `"MemoryMB": 176`},
 		"VM in a sandbox":    {podManifest("runtimeClassName: nomad-vm", ""), "--run sandbox", false, "must run in gVisor"},
-		"policy":             {plain + policy, "", true, "refuses for their NetworkPolicy: 1"},
+		"policy":             {plain + policy, "", false, "the node does not enforce: 1"},
 		"policy, always":     {plain + policy, "--run always", false, "NetworkPolicy o selects"},
 		"ignored policy": {plain + policy + "---\n{apiVersion: v1, kind: Namespace, metadata: {name: default, " +
 			"labels: {nomad-kubelet.io/network-policies: ignore}}}", "--run always", true, "1 of 1"},

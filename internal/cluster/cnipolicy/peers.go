@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"path"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -76,7 +77,7 @@ func (f *Finder) rules(ctx context.Context) ([]rule, error) {
 	if has, err := f.HasCilium(ctx); !has {
 		return nil, err
 	}
-	_, kinds, err := f.served(ctx, cnis[0])
+	kinds, err := f.Since(time.Time{}).served(ctx, cnis[0])
 	policies := list[networkingv1.NetworkPolicy](ctx, f, "/apis/networking.k8s.io/v1/networkpolicies", "")
 	if err := cmp.Or(err, policies.err); err != nil {
 		return nil, err

@@ -5,7 +5,10 @@
 // webhook asks the API server for each pod, because a chart creates its namespace, policies and pods at once.
 package offload
 
-import "github.com/nomad-kubelet/nomad-kubelet/translate"
+import (
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
+	"github.com/nomad-kubelet/nomad-kubelet/translate"
+)
 
 // The labels of a namespace.
 const (
@@ -14,7 +17,7 @@ const (
 	// LabelNode has the name of a virtual node.
 	LabelNode = translate.Domain + "/node"
 	// LabelPolicies with the value "ignore" admits pods whose network policies are not enforced.
-	LabelPolicies = translate.Domain + "/network-policies"
+	LabelPolicies = cnipolicy.Label
 )
 
 // Mode is a value of [LabelRun].

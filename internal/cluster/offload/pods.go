@@ -21,6 +21,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/panics"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/admission"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/claimcheck"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podfit"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
@@ -230,7 +231,7 @@ func (s *Server) lookAround(ctx context.Context, pod *corev1.Pod) (a surrounding
 		}
 	}
 	if a.cniPolicy, err = s.cniPolicies.Find(ctx, pod, a.namespace); err != nil {
-		return a, fmt.Errorf("read the policies of Cilium or Calico: %w", err)
+		return a, fmt.Errorf("read the policies that Nomad clients do not enforce: %w", err)
 	}
 	return a, nil
 }
@@ -249,14 +250,11 @@ func recent[T any](answers *utilcache.Expiring, key string, read func() (T, erro
 
 // checkPolicies refuses a pod that would lose a policy on a node.
 func (a surroundings) checkPolicies(n podfit.Node) error {
-	const ignore = "or label the namespace " + LabelPolicies + "=ignore"
 	switch {
 	case a.policy != "" && !n.NetworkPolicies:
-		return fmt.Errorf("NetworkPolicy %s selects the pod, and the node does not enforce it: %s, %s",
-			a.policy, n.FixNetwork(), ignore)
+		return errors.New(cnipolicy.Unenforced{Policy: "NetworkPolicy " + a.policy, Standard: true}.Message(n.VirtualNode))
 	case a.cniPolicy != "":
-		return fmt.Errorf("%s may select the pod, and Nomad clients do not enforce it: "+
-			"replace it with a Kubernetes NetworkPolicy, %s", a.cniPolicy, ignore)
+		return errors.New(cnipolicy.Unenforced{Policy: a.cniPolicy}.Message(n.VirtualNode))
 	}
 	return nil
 }

@@ -82,6 +82,7 @@ const (
 	ReasonUnsupported = "UnsupportedByNomad"
 	ReasonTooLarge    = "ProjectionTooLarge"
 	ReasonJobRejected = "NomadRejectedJob"
+	ReasonPolicy      = "NetworkPolicyUnsupported"
 	ReasonUnplaced    = "FailedPlacement"
 	// These are the kubelet's.
 	ReasonCreating    = "ContainerCreating"

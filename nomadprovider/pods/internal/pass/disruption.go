@@ -29,6 +29,7 @@ const (
 	ReasonReplaced    = "NomadAllocationReplaced"
 	ReasonNetworkLost = "NetworkLost"
 	ReasonMountLost   = "VolumeMountLost"
+	ReasonPolicyLost  = "NetworkPolicyLost"
 	ReasonInterrupted = "ContainerInterrupted"
 	ReasonOutOfPods   = "OutOfpods" // as on a kubelet
 	ReasonEvicted     = "Evicted"   // as on a kubelet
@@ -36,7 +37,7 @@ const (
 
 var disruptionReasons = []string{
 	ReasonClientLost, ReasonDrained, ReasonAllocLost, ReasonNetworkLost, ReasonOutOfPods, ReasonEvicted, ReasonReplaced,
-	ReasonInterrupted, ReasonMountLost, ReasonLost,
+	ReasonInterrupted, ReasonMountLost, ReasonLost, ReasonPolicyLost,
 }
 
 // MessagePressure is the kubelet's message for a new pod on a node with disk pressure.
@@ -148,6 +149,8 @@ func (p *Pass) Disruption() Cause {
 			"for example because Kubernetes and Nomad were restored to a time before their end", a.NodeName, a.ID))
 	case p.lostMount() != "":
 		return Because(ReasonMountLost, p.lostMount())
+	case p.Marks.LostPolicy != "":
+		return Because(ReasonPolicyLost, p.Marks.LostPolicy)
 	case p.Surplus:
 		return Because(ReasonOutOfPods, fmt.Sprintf(
 			"Pod was rejected: Nomad client %s already has %d pods (podsPerClient)", a.NodeName, p.Profile.PodsPerClient))

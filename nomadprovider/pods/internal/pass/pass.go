@@ -84,6 +84,8 @@ type Marks struct {
 	Disruption Cause
 	// Shortage is the message for the pod's eviction from a full disk.
 	Shortage string
+	// LostPolicy is the message for a pod that a policy has come to select, which its client does not enforce.
+	LostPolicy string
 	// Withdrawal is the last one, which may be that of an earlier job.
 	Withdrawal  Withdrawal
 	MachineType MachineType

@@ -137,7 +137,9 @@ func (w *Writer) trace(t timeline, failure string, more ...attribute.KeyValue) {
 }
 
 // rejections are the reasons why a pod can never run on Nomad.
-var rejections = []string{pass.ReasonUnsupported, pass.ReasonTooLarge, pass.ReasonJobRejected, pass.ReasonNodePorts}
+var rejections = []string{
+	pass.ReasonUnsupported, pass.ReasonTooLarge, pass.ReasonJobRejected, pass.ReasonNodePorts, pass.ReasonPolicy,
+}
 
 // InitMetrics creates a node's metric series with the value 0. Otherwise, rate() would miss their first increase.
 func InitMetrics(node string) {

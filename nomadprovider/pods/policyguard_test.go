@@ -1,0 +1,81 @@
+package pods
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+)
+
+// policyAPI gives the guard an API server with a policy of Calico for all pods. The result has the status of its list.
+// TestUnenforcedPolicies in test/e2e has a real one.
+func (r *fixture) policyAPI() *atomic.Int64 {
+	code := new(atomic.Int64)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		const api = "crd.projectcalico.org/v1"
+		switch req.URL.Path {
+		case "/apis":
+			fmt.Fprintf(w, `{"groups": [{"name": "crd.projectcalico.org", "versions": [{"groupVersion": %q, "version": "v1"}]}]}`, api)
+		case "/apis/" + api:
+			fmt.Fprint(w, `{"resources": [{"name": "globalnetworkpolicies", "kind": "GlobalNetworkPolicy"}]}`)
+		case "/apis/" + api + "/globalnetworkpolicies":
+			w.WriteHeader(int(code.Load()))
+			fmt.Fprint(w, `{"items": [{"metadata": {"name": "deny-all"}}]}`)
+		default:
+			fmt.Fprint(w, "{}")
+		}
+	}))
+	r.t.Cleanup(server.Close)
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL, QPS: -1}).Discovery().RESTClient()
+	g := r.starter.policies
+	g.forNew, g.forRunning, g.nodes = cnipolicy.New(client), cnipolicy.New(client), []config.VirtualNode{{Name: "n"}}
+	return code
+}
+
+func TestUnreadablePoliciesHoldANewPodBack(t *testing.T) {
+	for code, fix := range map[int64]string{http.StatusForbidden: "upgrade the Helm chart", http.StatusBadGateway: "repair"} {
+		r := newFixture(t)
+		r.policyAPI().Store(code)
+		pod := r.pod(nil)
+		_, err := r.starter.start(t.Context(), r.unregistered(pod))
+		if status := r.read(pod).Status; err == nil || status.Phase != "Pending" ||
+			!strings.Contains(status.ContainerStatuses[0].State.Waiting.Message, fix) {
+			t.Errorf("%d: got the error %v, and %+v", code, err, status)
+		}
+	}
+}
+
+func TestLaterPolicyEndsOnlyPodsOfThisRelease(t *testing.T) {
+	const current = `{"driver": "docker", "network": "cni/netbridge"}`
+	for _, c := range []struct {
+		record string
+		code   int64
+		ends   bool
+	}{{current, http.StatusOK, true}, {current, http.StatusBadGateway, false}, {dockerRecord, http.StatusOK, false}} {
+		r := newFixture(t)
+		r.policyAPI().Store(c.code)
+		pod, e := r.pod(nil), entry("running", tasks{"web": running(0, epoch)})
+		e.Job.Admission = c.record
+		r.jobs.Registered(pod.UID, e.Job)
+		for range 2 {
+			if err := r.starter.policies.sweep(t.Context()); (err == nil) != (c.code == http.StatusOK) {
+				t.Errorf("%+v: got the error %v", c, err)
+			}
+		}
+		if why := r.newPass(pod, e, true).Disruption(); strings.Contains(why.Message, "deny-all") != c.ends {
+			t.Errorf("%+v: got %+v", c, why)
+		}
+		if c.record == dockerRecord {
+			r.wantEvent("Warning NetworkPolicyNotEnforced The next pod will not start. GlobalNetworkPolicy deny-all")
+		}
+		r.wantNoEvent()
+	}
+}
