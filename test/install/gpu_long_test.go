@@ -342,25 +342,25 @@ func (s gpuSite) testRestore(t *testing.T) {
 			Replace(gpuPod(oneGPU, onA100)))
 		s.expect(t, "kubectl -n own exec "+name+" -- nvidia-smi", "^GPU-a100-0$")
 	}
-	waits := func(holder string) {
-		s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
-		s.expect(t, "kubectl -n own get pod next -o jsonpath={..message}", "GPU-a100-0 is still in use by "+holder)
-		s.sh(t, "export DOCKER_HOST="+m.DockerHost()+`; for c in $(docker ps -q); do
-			docker exec $c sh -c 'ls /run/gpus && touch /tmp/done' && break
-		done`)
+	takeOver := func() {
 		s.expect(t, "kubectl -n own exec next -- nvidia-smi", "^GPU-a100-0$")
 		s.sh(t, "kubectl -n own delete pods --all")
 		s.holders(t)
 	}
 
 	forget(func() { startPod("first") })
-	waits("pod own/first")
+	s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
+	s.sh(t, "kubectl -n own delete pod first --force --grace-period=0") // until then, kube-scheduler counts it
+	takeOver()
 
 	forget(func() {
 		s.submitGPUJob(t, "named", a100, "", `"1s"`, `"1h"`, `"hold-gpus", `, `"sh", "-c", "trap '' TERM; exec hold-gpus $0", `)
 		s.deviceOfJob(t, "named")
 	})
-	waits("Nomad allocation")
+	s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
+	s.expect(t, "kubectl -n own get pod next -o jsonpath={..message}", "GPU-a100-0 is still in use by Nomad allocation")
+	s.sh(t, "export DOCKER_HOST="+m.DockerHost()+"; docker exec $(docker ps -q -f name=^t-) touch /tmp/done")
+	takeOver()
 
 	forget(func() { startPod("second") })
 	s.runGPUJob(t, "whole", a100, "")
