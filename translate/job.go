@@ -28,6 +28,8 @@ type builder struct {
 	group   *api.TaskGroup
 	// resolver is [runtimespec.Container.Resolver].
 	resolver string
+	// resolverAdds is [runtimespec.Container.ResolverAdds].
+	resolverAdds bool
 
 	items     items // references to the values that go into the job's Nomad Variable
 	fileItems items // references to the values that go into [Files]

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
@@ -42,7 +43,12 @@ func (b *builder) network() {
 		b.requireFence()
 	}
 	b.hostPorts(n)
-	if n.DNS = b.dns(); runtimeResolves(&b.in) {
+	if n.DNS = b.dns(); b.resolverAdds {
+		b.constrain(api.Constraint{
+			LTarget: "${meta." + AgentMeta + "}", Operand: "version", RTarget: ">= " + strconv.Itoa(agentversion.AddedResolver),
+		})
+	}
+	if runtimeResolves(&b.in) || b.resolverAdds {
 		b.resolver, n.DNS = resolverLines(n.DNS), nil
 	}
 	if b.runtime.Driver == DriverDocker && byNomad {
@@ -182,8 +188,15 @@ func (b *builder) dns() *api.DNSConfig {
 		}
 	}
 	if c := spec.DNSConfig; c != nil {
-		if len(d.Servers) == 0 && policy != corev1.DNSNone && len(c.Nameservers) > 0 {
-			b.note("spec.dnsConfig", "replaces the client's name servers instead of adding to them")
+		switch listed := len(c.Nameservers)+len(c.Searches) > 0; {
+		case len(d.Servers) > 0 || policy == corev1.DNSNone:
+		case b.runtime.Driver == DriverDocker:
+			b.resolverAdds = listed || len(c.Options) > 0
+		case listed && spec.DNSPolicy == corev1.DNSDefault:
+			b.reject("spec.dnsConfig", "would replace the client's name servers or search domains, because only a "+
+				"container can add to them: set dnsPolicy: None, and list all")
+		case listed:
+			b.note("spec.dnsConfig", "replaces the client's name servers or search domains instead of adding to them")
 		}
 		d.Servers = withNameservers(d.Servers, c.Nameservers)
 		d.Searches = unique(append(d.Searches, c.Searches...))

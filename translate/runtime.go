@@ -49,7 +49,7 @@ func (b *builder) setRuntime(c *container) {
 	c.config["runtime"] = b.dockerRuntime()
 	c.runtimeSpec.Log, c.runtimeSpec.Offline = b.logName(c), b.ownKernel() && b.offline()
 	c.runtimeSpec.Processes, c.runtimeSpec.MeasureDisk = max(b.in.Node.ProcessLimit, 0), b.limitsDisk()
-	c.runtimeSpec.Mounts, c.runtimeSpec.Resolver = len(b.awaited) > 0, b.resolver
+	c.runtimeSpec.Mounts, c.runtimeSpec.Resolver, c.runtimeSpec.ResolverAdds = len(b.awaited) > 0, b.resolver, b.resolverAdds
 	if c.task.Env == nil {
 		c.task.Env = map[string]string{}
 	}

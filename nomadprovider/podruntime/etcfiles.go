@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -52,7 +51,7 @@ func shareEtc(
 	}
 	if from := sources[resolvConf]; from != "" {
 		to := filepath.Join(dir, "resolv.conf")
-		if err := copyOnce(from, to, want.Resolver); err != nil {
+		if err := copyOnce(from, to, want); err != nil {
 			return nil, err
 		}
 		mounts = append(mounts, bind(to, resolvConf, readOnly))
@@ -86,22 +85,8 @@ func hostsText(want *runtimespec.Container, pod *pod, file string) (string, erro
 	return "# Kubernetes-managed hosts file (host network).\n" + text + want.HostAliases, err
 }
 
-// withResolver returns a resolv.conf with the lines of [runtimespec.Container.Resolver].
-func withResolver(text, own string) (kept string) {
-	if own == "" {
-		return text
-	}
-	for line := range strings.Lines(text) {
-		if words := strings.Fields(line); len(words) > 1 && slices.Contains([]string{"search", "nameserver", "options"}, words[0]) &&
-			!strings.Contains("\n"+own, "\n"+words[0]+" ") {
-			kept += strings.Join(words, " ") + "\n"
-		}
-	}
-	return kept + own
-}
-
 // copyOnce copies a resolv.conf, unless the copy exists. Containers that start at the same time get the same copy.
-func copyOnce(from, to, resolver string) error {
+func copyOnce(from, to string, want *runtimespec.Container) error {
 	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -114,7 +99,7 @@ func copyOnce(from, to, resolver string) error {
 		return err
 	}
 	defer os.Remove(next.Name())
-	_, err = next.WriteString(withResolver(text, resolver))
+	_, err = next.WriteString(resolverText(text, want))
 	if err := errors.Join(err, next.Chmod(0o644), next.Close()); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,6 +70,24 @@ func TestSharedFilesInEtc(t *testing.T) {
 	execIn(t, two, "other", nil, "sh", "-c", "echo '# later' | tee -a"+files)
 	if got, _, _ := execIn(t, two, "c", nil, "sh", "-c", "grep later"+files); strings.Count(got, "later") != 3 {
 		t.Errorf("got %q, want a line of each of%s", got, files)
+	}
+}
+
+// With dnsPolicy Default, dnsConfig adds to the settings of the client.
+func TestDNSConfigAddsToClient(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t, kube)
+	settings := func(name string, config *corev1.PodDNSConfig) string {
+		p := create(t, kube, ns, pod(name, idle, func(p *corev1.Pod) {
+			p.Spec.DNSPolicy, p.Spec.DNSConfig = corev1.DNSDefault, config
+		}))
+		await(t, kube, p, 2*time.Minute, "ready", ready)
+		return shellIn(t, p, `awk '$1 == "nameserver" {print $2}' /etc/resolv.conf`)
+	}
+	want := append(strings.Fields(settings("plain", nil)), "192.0.2.53")
+	got := strings.Fields(settings("added", &corev1.PodDNSConfig{Nameservers: []string{"192.0.2.53"}}))
+	if want = want[:min(len(want), 3)]; !slices.Equal(got, want) {
+		t.Errorf("got the name servers %q, want %q", got, want)
 	}
 }
 

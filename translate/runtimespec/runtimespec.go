@@ -103,6 +103,8 @@ type Container struct {
 	Hosts string `json:"hosts,omitempty"`
 	// Resolver has lines of /etc/resolv.conf. They replace those of Docker's file that begin with the same word.
 	Resolver string `json:"resolver,omitempty"`
+	// ResolverAdds is true if they add to those lines instead, as dnsConfig does with dnsPolicy Default.
+	ResolverAdds bool `json:"resolverAdds,omitempty"`
 	// HostAliases is the text that follows that copy.
 	HostAliases string `json:"hostAliases,omitempty"`
 	// Processes is the maximum number of the container's processes and threads, or 0 for no limit.

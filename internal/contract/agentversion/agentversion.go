@@ -51,6 +51,8 @@ const (
 	Fence     = 9 // keeps untrusted pods from their client
 	LocalLogs = 9 // reads the files of Docker's log driver "local", and copies them for log agents
 	KeptLogs  = 9 // keeps the logs of a pod after its allocation
+
+	AddedResolver = 9 // the runtime adds a pod's DNS settings to those of the client
 )
 
 // Parse reads the value in a client's metadata.
