@@ -13,21 +13,27 @@ import (
 
 // DiskPressure specifies when the disk of a Nomad client is too full.
 type DiskPressure struct {
-	// MinFree is the disk space that must stay available, such as 10% or 20Gi. 0% turns the check off. Default: the
-	// smaller of 10% and 4Gi.
+	// MinFree is the disk space that must stay available, such as 10% or 20Gi. 0% turns the check off. Default: 15% of
+	// a file system with Docker's data, and 10% of another one.
 	MinFree any `json:"minFree,omitempty"`
-	// MinFreeInodes is how many inodes must stay free, such as 5% or 500k. 0% turns the check off. Default: the smaller
-	// of 5% and 100k.
+	// MinFreeInodes is how many inodes must stay free, such as 5% or 500k. 0% turns the check off. Default: 5%.
 	MinFreeInodes any `json:"minFreeInodes,omitempty"`
 	// TransitionPeriod is how long a client must have enough room again before it gets new pods.
 	TransitionPeriod metav1.Duration `json:"transitionPeriod,omitzero"`
 }
 
-// The percentages and the period are the kubelet's defaults. The caps keep a large disk in use that still has much
-// room.
+// The kubelet's defaults for nodefs and imagefs (pkg/kubelet/eviction/defaults_linux.go). Both apply to a file system
+// that is both.
 var (
-	defaultMinFree       = threshold{percent: 10, limit: 4 << 30}
-	defaultMinFreeInodes = threshold{percent: 5, limit: 100_000}
+	defaultMinFree          = threshold{percent: 10, limit: math.MaxInt64}
+	defaultMinFreeForImages = threshold{percent: 15, limit: math.MaxInt64}
+	defaultMinFreeInodes    = threshold{percent: 5, limit: math.MaxInt64}
+)
+
+// The defaults of earlier releases, as settings. They stay in force while the present ones would evict pods.
+const (
+	FormerMinFree       = "the smaller of 10% and 4Gi"
+	FormerMinFreeInodes = "the smaller of 5% and 100k"
 )
 
 const defaultTransitionPeriod = 5 * time.Minute
@@ -41,6 +47,12 @@ type threshold struct {
 // parseThreshold returns false if the setting is neither a percentage nor a quantity.
 func parseThreshold(setting any) (_ threshold, ok bool) {
 	text := fmt.Sprint(setting)
+	switch text {
+	case FormerMinFree:
+		return threshold{10, 4 << 30}, true
+	case FormerMinFreeInodes:
+		return threshold{5, 100_000}, true
+	}
 	if number, ok := strings.CutSuffix(text, "%"); ok {
 		percent, err := strconv.ParseFloat(number, 64)
 		return threshold{percent, math.MaxInt64}, err == nil && percent >= 0 && percent < 100
@@ -57,8 +69,14 @@ func (t threshold) amount(setting any, total int64) int64 {
 	return min(int64(float64(total)*t.percent/100), t.limit)
 }
 
-// Bytes returns how many bytes must stay available on a file system of the given size.
+// Bytes returns how many bytes must stay available on a file system of the given size that has none of Docker's data.
 func (d DiskPressure) Bytes(total int64) int64 { return defaultMinFree.amount(d.MinFree, total) }
+
+// BytesWithImages is [DiskPressure.Bytes] for a file system that has, or may have, images or the layers of containers.
+// It is never less.
+func (d DiskPressure) BytesWithImages(total int64) int64 {
+	return defaultMinFreeForImages.amount(d.MinFree, total)
+}
 
 // Inodes returns how many of a file system's inodes must stay free. It is 0 if the file system has no fixed number.
 func (d DiskPressure) Inodes(total int64) int64 {

@@ -12,7 +12,8 @@ func TestDiskPressureThresholds(t *testing.T) {
 		total, bytes, inodes int64
 	}{
 		{"{}", 1000, 100, 50},
-		{"{}", 250 * gi, 4 * gi, 100_000},
+		{"{}", 200 * gi, 20 * gi, 10 * gi},
+		{"{minFree: " + FormerMinFree + ", minFreeInodes: " + FormerMinFreeInodes + "}", 250 * gi, 4 * gi, 100_000},
 		{"{minFree: 10%, minFreeInodes: 2.5%}", 200 * gi, 20 * gi, 5 * gi},
 		{"{minFree: 20Gi, minFreeInodes: 5000000}", 250 * gi, 20 * gi, 5_000_000},
 		{"{minFree: 0%, minFreeInodes: 0}", 250 * gi, 0, 0},

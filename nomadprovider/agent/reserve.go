@@ -3,6 +3,7 @@ package agent
 import (
 	"net/http"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/client/volumestore"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
 )
 
@@ -14,4 +15,5 @@ func (a *Agent) serveReserve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.runs.Volumes.Reserve.Set(reserve)
+	volumestore.SetReserve(reserve.Bytes)
 }

@@ -5,12 +5,22 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
 
-// keepFree returns how much of a disk sized volumes leave free. It is well above the default threshold for evictions.
-func keepFree(total int64) int64 { return min(total/100*15, 8<<30) }
+// diskReserve is the threshold of disk pressure in bytes, or 0 while that is unknown.
+var diskReserve atomic.Int64
+
+// SetReserve tells the stores of this process below how many available bytes the client has disk pressure.
+func SetReserve(bytes int64) { diskReserve.Store(bytes) }
+
+// keepFree returns how much of a disk sized volumes leave free. It is above the threshold for evictions.
+func keepFree(total int64) int64 {
+	reserve := diskReserve.Load()
+	return max(min(total/100*15, 8<<30), reserve+reserve/8)
+}
 
 // reserving keeps two volumes from counting on the same free space.
 var reserving sync.Mutex

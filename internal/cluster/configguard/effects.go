@@ -130,7 +130,7 @@ func (w *workloads) isOtherNomad(ctx context.Context, next config.Nomad) bool {
 }
 
 // newlyFull returns the clients whose disk for allocations has pressure only with the next thresholds. Nomad reports
-// inodes as a share, so their number is estimated from the default of mkfs.ext4.
+// inodes as a share, so their number is estimated from the default of mkfs.ext4. The disk may have Docker's data, too.
 func (w *workloads) newlyFull(ctx context.Context, was, next config.DiskPressure) map[string]bool {
 	const bytesPerInode = 16 << 10
 	ctx, cancel := context.WithTimeout(ctx, nomadTimeout)
@@ -151,7 +151,7 @@ func (w *workloads) newlyFull(ctx context.Context, was, next config.DiskPressure
 			disk := stats.AllocDirStats
 			inodes := int64(disk.Size) / bytesPerInode
 			pressed := func(d config.DiskPressure) bool {
-				return int64(disk.Available) < d.Bytes(int64(disk.Size)) ||
+				return int64(disk.Available) < d.BytesWithImages(int64(disk.Size)) ||
 					float64(inodes)*(1-disk.InodesUsedPercent/100) < float64(d.Inodes(inodes))
 			}
 			mu.Lock()

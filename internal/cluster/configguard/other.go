@@ -20,6 +20,12 @@ func (g Guard) RunsOther(ctx context.Context) bool {
 		text := func(c *config.Config) []byte {
 			c = withoutSecrets(c)
 			c.Nomad = config.Nomad{}
+			if d := &c.DiskPressure; d.MinFree == config.FormerMinFree {
+				d.MinFree = nil
+			}
+			if d := &c.DiskPressure; d.MinFreeInodes == config.FormerMinFreeInodes {
+				d.MinFreeInodes = nil
+			}
 			data, _ := json.Marshal(c) // a configuration always marshals
 			return data
 		}

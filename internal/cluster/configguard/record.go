@@ -58,16 +58,35 @@ func (g Guard) read(ctx context.Context) (record, error) {
 	common := func(n config.VirtualNode) bool { return find(g.Installed, n.Name) != nil }
 	if !g.Installed.LeaderElection.Disabled || slices.ContainsFunc(c.VirtualNodes, common) {
 		c.Complete()
+		c.DiskPressure.MinFree = loadThreshold(c.DiskPressure.MinFree, config.FormerMinFree)
+		c.DiskPressure.MinFreeInodes = loadThreshold(c.DiskPressure.MinFreeInodes, config.FormerMinFreeInodes)
 		r.config = &c
 	}
 	return r, nil
+}
+
+// defaultThreshold stands for an unset threshold of diskPressure. Earlier releases stored nothing for their own default,
+// so an upgrade is a change of that key.
+const defaultThreshold = "default"
+
+func loadThreshold(stored any, former string) any {
+	switch stored {
+	case nil:
+		return former
+	case defaultThreshold:
+		return nil
+	}
+	return stored
 }
 
 // hasNoLease is also true for a role of the user's own, which may allow only the Lease of the election.
 func hasNoLease(err error) bool { return apierrors.IsNotFound(err) || apierrors.IsForbidden(err) }
 
 func (g Guard) write(ctx context.Context, old record, cfg *config.Config) error {
-	text, err := json.Marshal(withoutSecrets(cfg))
+	stored := withoutSecrets(cfg)
+	config.SetDefault(&stored.DiskPressure.MinFree, any(defaultThreshold))
+	config.SetDefault(&stored.DiskPressure.MinFreeInodes, any(defaultThreshold))
+	text, err := json.Marshal(stored)
 	if err != nil || old.lease != nil && old.lease.Annotations[appliedKey] == string(text) {
 		return err
 	}

@@ -12,9 +12,7 @@ func (w *Watch) sendReserve(ctx context.Context, disks agentapi.Disks) {
 		return
 	}
 	for _, fs := range disks.FileSystems {
-		want := agentapi.Amount{
-			Bytes: w.Fleet.DiskPressure.Bytes(fs.Bytes.Total), Inodes: w.Fleet.DiskPressure.Inodes(fs.Inodes.Total),
-		}
+		want := w.Fleet.Reserve(fs)
 		if !fs.EmptyDirs || want == *disks.Reserve {
 			continue
 		}

@@ -58,22 +58,35 @@ func (f *Fleet) ObserveDisks(client string, all []agentapi.FileSystem) *Shortage
 	return s
 }
 
+// Reserve returns what must stay available on a file system.
+func (f *Fleet) Reserve(fs agentapi.FileSystem) agentapi.Amount {
+	bytes := f.DiskPressure.Bytes
+	if fs.Layers {
+		bytes = f.DiskPressure.BytesWithImages
+	}
+	return agentapi.Amount{Bytes: bytes(fs.Bytes.Total), Inodes: f.DiskPressure.Inodes(fs.Inodes.Total)}
+}
+
 // floorsOf returns where pulls for waiting pods stop. That is well before disk pressure, which would keep the pods away.
 func (f *Fleet) floorsOf(all []agentapi.FileSystem) (floors []imageapi.Floor) {
+	// The margin is for one image, which does not grow with the disk.
+	const mostBytes, mostInodes = 4 << 30, 100_000
 	for _, fs := range all {
-		bytes, inodes := f.DiskPressure.Bytes(fs.Bytes.Total), f.DiskPressure.Inodes(fs.Inodes.Total)
-		floors = append(floors, imageapi.Floor{Path: fs.Path, Bytes: bytes + bytes/2, Inodes: inodes + inodes/2})
+		r := f.Reserve(fs)
+		floors = append(floors, imageapi.Floor{
+			Path: fs.Path, Bytes: r.Bytes + min(r.Bytes/2, mostBytes), Inodes: r.Inodes + min(r.Inodes/2, mostInodes),
+		})
 	}
 	return floors
 }
 
 func (f *Fleet) shortage(all []agentapi.FileSystem) *Shortage {
 	for _, fs := range all {
-		if least := f.DiskPressure.Bytes(fs.Bytes.Total); fs.Bytes.Available < least {
-			return &Shortage{fs, false, least}
-		}
-		if least := f.DiskPressure.Inodes(fs.Inodes.Total); fs.Inodes.Available < least {
-			return &Shortage{fs, true, least}
+		switch least := f.Reserve(fs); {
+		case fs.Bytes.Available < least.Bytes:
+			return &Shortage{fs, false, least.Bytes}
+		case fs.Inodes.Available < least.Inodes:
+			return &Shortage{fs, true, least.Inodes}
 		}
 	}
 	return nil

@@ -101,3 +101,19 @@ func TestDiskPressure(t *testing.T) {
 	}
 	steer(pod, " not c1") // without a report, the pressure stays
 }
+
+// By default, a large disk has the reserves of a kubelet: those of nodefs, and those of imagefs where Docker writes.
+func TestReserveIsTheKubelets(t *testing.T) {
+	const size, inodes = 2000 << 30, 100_000_000
+	f := New(clientsOf("r"), nil, clocktesting.NewFakeClock(time.Now()))
+	for percent, fs := range map[int64]agentapi.FileSystem{10: {EmptyDirs: true}, 15: {EmptyDirs: true, Layers: true}} {
+		short := func(lessBytes, lessInodes int64) bool {
+			fs.Bytes = agentapi.Space{Total: size, Available: size*percent/100 - lessBytes}
+			fs.Inodes = agentapi.Space{Total: inodes, Available: inodes/20 - lessInodes}
+			return f.ObserveDisks("c0", []agentapi.FileSystem{fs}) != nil
+		}
+		if short(0, 0) || !short(1, 0) || !short(0, 1) {
+			t.Errorf("want a reserve of %d%% of the bytes and 5%% of the inodes, got %+v", percent, f.Reserve(fs))
+		}
+	}
+}

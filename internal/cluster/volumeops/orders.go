@@ -51,7 +51,7 @@ func (s *Service) ask(ctx context.Context, client string, o volumeapi.Order) (vo
 func (s *Service) room(ctx context.Context, client string) (bytes int64, reserve agentapi.Amount, err error) {
 	r, err := s.ask(ctx, client, volumeapi.Order{Action: volumeapi.Inspect})
 	reserve = agentapi.Amount{
-		Bytes: s.DiskPressure.Bytes(r.Disk.Bytes.Total), Inodes: s.DiskPressure.Inodes(r.Disk.Inodes.Total),
+		Bytes: s.DiskPressure.BytesWithImages(r.Disk.Bytes.Total), Inodes: s.DiskPressure.Inodes(r.Disk.Inodes.Total),
 	}
 	return max(r.Disk.Bytes.Available-reserve.Bytes, 0), reserve, err
 }
