@@ -99,14 +99,13 @@ func storageOf(pod *corev1.Pod, v *corev1.Volume) string {
 }
 
 func (b *builder) planVolumes(all []*container) {
-	parts, byStorage, readOnly := map[string]*volumeParts{}, map[string]*volumeParts{}, map[string]bool{}
+	parts, byStorage, readOnly := map[string]*volumeParts{}, map[string]*volumeParts{}, readOnlyVolumes(b.pod)
 	for _, v := range b.pod.Spec.Volumes {
 		storage := storageOf(b.pod, &v)
 		if byStorage[storage] == nil {
 			byStorage[storage] = &volumeParts{name: v.Name, bySubPath: map[string]*volumePart{}}
 		}
 		parts[v.Name] = byStorage[storage]
-		readOnly[v.Name] = firstSet(v.PersistentVolumeClaim).ReadOnly || firstSet(v.NFS).ReadOnly
 	}
 	for _, c := range all {
 		for _, e := range c.Env {
@@ -124,9 +123,6 @@ func (b *builder) planVolumes(all []*container) {
 	for i := range b.pod.Spec.Volumes {
 		if v := &b.pod.Spec.Volumes[i]; parts[v.Name].name == v.Name {
 			b.planVolume(v)
-			if b.meetApart(v) {
-				b.noteUnshared(v)
-			}
 		}
 	}
 }
@@ -150,17 +146,6 @@ func (v *volumeParts) add(c *container, m *corev1.VolumeMount, writes bool) {
 	}
 }
 
-// exposed returns the containers that are affected if they do not share the client's files of a part.
-func (p *volumePart) exposed(v *corev1.Volume) []*container {
-	switch {
-	case p.held != "":
-		return nil
-	case v.EmptyDir != nil:
-		return p.users
-	}
-	return p.writers
-}
-
 // takesWrites reports whether a volume is of a type in which containers can write.
 func (b *builder) takesWrites(v *corev1.Volume) bool {
 	return v.EmptyDir != nil || ClaimName(b.pod, v) != "" || v.NFS != nil || v.CSI != nil
@@ -170,23 +155,6 @@ func (b *builder) takesWrites(v *corev1.Volume) bool {
 // it, so that the guest gets no more than the spec grants.
 func (b *builder) exportsWhole(name string) bool {
 	return b.inVM() && len(firstSet(b.kernel.parts[name].bySubPath["."]).writers) > 0 && firstSet(b.volumes[name]).subdir == ""
-}
-
-// meetApart reports whether two containers can have one file of a volume at the same time, in separate file systems. In
-// gVisor, each mount of the client's files is one. In a VM, each subPath is one, and each mount with a subPathExpr.
-func (b *builder) meetApart(v *corev1.Volume) bool {
-	if !b.takesWrites(v) || b.exportsWhole(v.Name) {
-		return false
-	}
-	parts := b.kernel.parts[v.Name]
-	anywhere := spanOf(parts.anywhere.exposed(v))
-	found, reach := anywhere.meets(anywhere), []startSpan{anywhere}
-	parts.walk(func(p *volumePart, depth int) {
-		own, above := spanOf(p.exposed(v)), reach[depth]
-		found = found || own.meets(above) || b.sandboxed() && own.meets(own)
-		reach = append(reach[:depth+1], startSpan{min(own.staying, above.staying), max(own.last, above.last)})
-	})
-	return found
 }
 
 // planVolume chooses the parts that the kernel holds.
@@ -200,58 +168,6 @@ func (b *builder) planVolume(v *corev1.Volume) {
 		if p := parts.bySubPath[sub]; !overlaps[p] && (b.inVM() && inMemory || b.sandboxed() && p.concurrent()) {
 			p.held = fmt.Sprint("volume-", len(pod.Held))
 			pod.Held = append(pod.Held, podkernel.Volume{Name: p.held, OnDisk: !inMemory, Options: b.heldOptions(v.EmptyDir, inMemory)})
-		}
-	}
-}
-
-// noteUnshared warns of a volume that the containers get as separate file systems. For an append, gVisor reads the size
-// of the client's file, and then writes there. A VM has a copy of a mapped page for each file system.
-func (b *builder) noteUnshared(v *corev1.Volume) {
-	field := "spec.volumes[" + v.Name + "]"
-	if b.inVM() {
-		b.note(field, "in a VM pod, containers with a subPathExpr or with overlapping subPaths share no locks, sockets and "+
-			"FIFOs in it, and can lose data if they write to one file: give each writer its own file, or give all the "+
-			"same subPath, without subPathExpr")
-		return
-	}
-	b.note(field, "in gVisor, the containers share no locks, sockets and FIFOs in it, and lose data if they append to one "+
-		"file at the same time: give each writer its own file, or give all the same subPath, without subPathExpr, in a VM "+
-		"pod or in an emptyDir without fileKeyRef")
-}
-
-// noteDebugApart warns of the volumes that an ephemeral container gets as another file system than the other containers.
-// It can run beside any of them, and Kubernetes allows it no subPath.
-func (b *builder) noteDebugApart(c *container) {
-	plan := b.kernelPlan()
-	exposed := func(m corev1.VolumeMount) bool {
-		v := firstSet(b.volumes[m.Name])
-		return v.Volume != nil && b.takesWrites(v.Volume) && (v.EmptyDir != nil || !m.ReadOnly && !v.readOnly)
-	}
-	debugged := map[*volumeParts]bool{} // in a VM, the ephemeral containers that write have one file system
-	for _, other := range b.pod.Spec.EphemeralContainers {
-		for _, m := range other.VolumeMounts {
-			if b.sandboxed() && other.Name != c.Name && (!m.ReadOnly || exposed(m)) {
-				debugged[plan.parts[m.Name]] = true
-			}
-		}
-	}
-	seen := map[*volumeParts]bool{}
-	for _, m := range c.VolumeMounts {
-		parts := plan.parts[m.Name]
-		share, shared := b.share(&m)
-		if !exposed(m) || share.Held || share.Whole || seen[parts] {
-			continue
-		}
-		seen[parts] = true
-		v := b.volumes[m.Name].Volume
-		apart := debugged[parts] || len(parts.anywhere.exposed(v)) > 0
-		for sub, p := range parts.bySubPath {
-			same := shared && sub == "." && share.Writable == (len(p.writers) > 0)
-			apart = apart || !same && len(p.exposed(v)) > 0
-		}
-		if apart {
-			b.note(c.path+".volumeMounts["+m.MountPath+"]", "the container shares no locks, sockets and FIFOs with the "+
-				"others in volume %s, and data can be lost if both write to one file: use kubectl exec for such files", m.Name)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podkernel"
 )
 
@@ -26,6 +27,7 @@ func writersPod(t *testing.T, vm bool, mounts ...string) (*corev1.Pod, Inputs) {
 			Driver: CSIDriverHostVolume, VolumeHandle: "data", VolumeAttributes: map[string]string{AttributeClient: "client"},
 		},
 	}}}}
+	in.Node.HostAccess.NFSServers, in.Node.HostAccess.NFSPaths = []string{"nas"}, []string{"nas:/data"}
 	lists := map[string]string{}
 	for i, m := range mounts {
 		kind, fields, _ := strings.Cut(m, "{")
@@ -42,6 +44,7 @@ volumes:
 - {name: data, persistentVolumeClaim: {claimName: data}}
 - {name: again, persistentVolumeClaim: {claimName: data}}
 - {name: fixed, persistentVolumeClaim: {claimName: data, readOnly: true}}
+- {name: nfs, nfs: {server: nas, path: /data}}
 initContainers: [`+lists["init"]+`]
 containers: [`+lists[""]+`]
 ephemeralContainers: [`+lists["debug"]+`]`), &pod.Spec); err != nil {
@@ -50,8 +53,9 @@ ephemeralContainers: [`+lists["debug"]+`]`), &pod.Spec); err != nil {
 	return pod, in
 }
 
-// Containers that have one file in separate file systems get a note. With debug containers, it is that of the last one.
-func TestUnsharedVolumesAreNoted(t *testing.T) {
+// Two writers that have one file in separate file systems are rejected, unless the pod says that their files are
+// separate. With debug containers, the last one is judged.
+func TestWritersWithoutCommonLocksAreRejected(t *testing.T) {
 	for _, tc := range []struct {
 		mounts      string
 		sandbox, vm bool
@@ -60,7 +64,15 @@ func TestUnsharedVolumesAreNoted(t *testing.T) {
 		{"{dir, subPath: a}; {dir, subPath: a/}", false, false},
 		{"{dir, subPath: a}; {dir, subPath: ab}", false, false},
 		{"{dir}; {dir, subPath: a}", true, false},
-		{"{dir, readOnly: true}; {dir, subPath: a}", true, true},
+		{"{dir, readOnly: true}; {dir, subPath: a}", false, false},
+		{"{dir, subPath: a}; {dir, subPath: a/b}", true, true},
+		{"{data}; {data}", true, false},
+		{"{data, subPath: a}; {data, subPath: b}", false, false},
+		{"init{data}; {data}", false, false},
+		{"sidecar{data}; {data}", true, false},
+		{"{nfs}", true, true},
+		{"{nfs, readOnly: true}", false, false},
+		{"{nfs, readOnly: true}; debug{nfs}", true, true},
 		{"{dir, subPathExpr: $(A)}; {dir, subPathExpr: $(A)}", true, true},
 		{"{dir, subPathExpr: $(A)}; {dir, subPath: a}", true, true},
 		{"init{dir}; {dir, subPathExpr: $(A)}; {dir, subPathExpr: $(A)}", true, false},
@@ -87,21 +99,70 @@ func TestUnsharedVolumesAreNoted(t *testing.T) {
 	} {
 		for vm, want := range map[bool]bool{false: tc.sandbox, true: tc.vm} {
 			pod, in := writersPod(t, vm, strings.Split(tc.mounts, "; ")...)
-			result, err := Job(pod, in)
-			field := "spec.volumes"
-			if debug := pod.Spec.EphemeralContainers; err == nil && len(debug) > 0 {
-				field = "spec.ephemeralContainers"
-				result, err = EphemeralJob(pod, debug[len(debug)-1].Name, &api.Allocation{ID: "a", Job: result.Job}, in)
+			if err := judgeWriters(t, pod, in); (err != nil) != want || want && !strings.Contains(err.Error(), "no locks") {
+				t.Errorf("%s, VM %t: got the error %v", tc.mounts, vm, err)
 			}
-			if err != nil {
-				t.Fatalf("%s: %v", tc.mounts, err)
+			if _, err := Upkeep(pod, in); err != nil {
+				t.Errorf("%s, VM %t: a running pod gets the error %v", tc.mounts, vm, err)
 			}
-			if got := slices.ContainsFunc(result.Notes, func(n Note) bool {
-				return strings.HasPrefix(n.Field, field) && strings.Contains(n.Message, "no locks")
-			}); got != want {
-				t.Errorf("%s, VM %t: got the notes %v", tc.mounts, vm, result.Notes)
+			for _, value := range []string{"true", "dir, again,nfs"} {
+				pod.Annotations = map[string]string{annotations.SeparateFiles: value}
+				if err := judgeWriters(t, pod, in); err != nil {
+					t.Errorf("%s, VM %t, separate files in %s: %v", tc.mounts, vm, value, err)
+				}
 			}
 		}
+	}
+}
+
+// judgeWriters returns the error for the pod, or for its last debug container.
+func judgeWriters(t *testing.T, pod *corev1.Pod, in Inputs) error {
+	t.Helper()
+	result, err := Job(pod, in)
+	if debug := pod.Spec.EphemeralContainers; len(debug) > 0 {
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = EphemeralJob(pod, debug[len(debug)-1].Name, &api.Allocation{ID: "a", Job: result.Job}, in)
+	}
+	return err
+}
+
+func TestSeparateFilesCountsOnlyForItsVolumes(t *testing.T) {
+	for value, want := range map[string]string{"dir": "spec.volumes[data]", "date": `no volume "date"`, "": `no volume ""`} {
+		pod, in := writersPod(t, false, "{data}", "{data}")
+		pod.Annotations = map[string]string{annotations.SeparateFiles: value}
+		if _, err := Job(pod, in); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got the error %v, want %s", value, err, want)
+		}
+	}
+}
+
+// A writer that has ended is not in the way of a debug container. Neither are two writers that an earlier release took.
+func TestDebugContainerBesideFormerWriters(t *testing.T) {
+	done := []corev1.ContainerStatus{{Name: "c0", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}}}
+	for mounts, rejected := range map[string]bool{
+		"init{data}; {dir}; debug{data}": false, "debug{data}; {dir}; debug{data}": false, "{data}; {data}; debug{dir}": false,
+		"sidecar{data}; {dir}; debug{data}": true,
+	} {
+		pod, in := writersPod(t, false, strings.Split(mounts, "; ")...)
+		pod.Annotations = map[string]string{annotations.SeparateFiles: "true"}
+		result, err := Job(pod, in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pod.Annotations, pod.Status.InitContainerStatuses, pod.Status.EphemeralContainerStatuses = nil, done, done
+		if _, err := EphemeralJob(pod, "c2", &api.Allocation{ID: "a", Job: result.Job}, in); (err != nil) != rejected {
+			t.Errorf("%s: got the error %v", mounts, err)
+		}
+	}
+}
+
+// A reader loses no data, but it may wait for a socket.
+func TestUnsharedSocketsAreNoted(t *testing.T) {
+	result, err := Job(writersPod(t, false, "{dir, readOnly: true}", "{dir, subPath: a}"))
+	if err != nil || !slices.ContainsFunc(result.Notes, func(n Note) bool { return strings.Contains(n.Message, "sockets") }) {
+		t.Errorf("got %+v and the error %v", result, err)
 	}
 }
 

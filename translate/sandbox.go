@@ -43,9 +43,10 @@ func (b *builder) checkSandbox() {
 			b.reject(field, "%q is invalid: use none, or remove the annotation", value)
 		}
 	}
-	if !b.ownKernel() {
+	if b.checkSeparateFiles(); !b.ownKernel() {
 		return
 	}
+	b.checkWriters()
 	spec := &b.pod.Spec
 	if b.in.Node.Network == NetworkHost {
 		b.reject("spec.runtimeClassName", "%s requires its own address, but pods of virtual node %s use the "+

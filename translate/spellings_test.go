@@ -62,8 +62,8 @@ func TestSpellingsThatAreRefused(t *testing.T) {
 	}
 }
 
-// A sandbox gets a note if two containers can have one of the client's files at the same time.
-func TestSandboxNotesUnsharedFiles(t *testing.T) {
+// A sandbox is rejected if two containers can write to one of the client's files at the same time.
+func TestSandboxRejectsUnsharedFiles(t *testing.T) {
 	for _, tc := range []struct {
 		one, other string
 		init, want bool
@@ -83,12 +83,8 @@ func TestSandboxNotesUnsharedFiles(t *testing.T) {
 			pod.Spec.Containers = append(pod.Spec.Containers, second.Spec.Containers...)
 		}
 		pod.Spec.RuntimeClassName, in.Node.Runtimes = new("own"), map[string]Runtime{"own": {Driver: DriverDocker, Sandbox: true}}
-		result, err := Job(pod, in)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := strings.Contains(fmt.Sprint(result.Notes), "lose data if they append"); got != tc.want {
-			t.Errorf("%+v: got the notes %v", tc, result.Notes)
+		if _, err := Job(pod, in); (err != nil) != tc.want || tc.want && !strings.Contains(err.Error(), "no locks") {
+			t.Errorf("%+v: got the error %v", tc, err)
 		}
 	}
 }

@@ -1,6 +1,9 @@
-# Warns about our labels and annotations that nothing reads, and about a VM's unused claims. It refuses nothing, and
-# calls no program. Package internal/cluster/slips has the same rules and texts, and explains them. The expressions use
-# only what Kubernetes 1.31 has.
+# Finds our labels and annotations that nothing reads, and a VM's unused claims. It calls no program. Package
+# internal/cluster/slips has the same rules and texts, and explains them. The expressions use only what Kubernetes 1.31
+# has.
+#
+# A policy cannot both refuse and warn, so this file is applied twice. The second copy has another name, the action Deny,
+# and "true" in the variable refuses. It refuses what is certainly ours and new. This one warns about the rest.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -21,6 +24,10 @@ spec:
         operations: [CREATE, UPDATE]
         resources: [deployments, replicasets, statefulsets, daemonsets]
       - {apiGroups: [batch], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [jobs, cronjobs]}
+      - apiGroups: [agents.x-k8s.io, extensions.agents.x-k8s.io]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [sandboxes, sandboxtemplates]
       - {apiGroups: [storage.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [storageclasses]}
       - {apiGroups: [node.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [runtimeclasses]}
       - apiGroups: [networking.k8s.io]
@@ -44,6 +51,8 @@ spec:
         ([dyn(object)] + (has(dyn(object).template) ? [dyn(object).template] : !has(dyn(object).spec) ? [] :
           has(dyn(object).spec.template) ?
             [dyn(object).spec.template] + dyn(object).spec.?volumeClaimTemplates.orValue([]) :
+          has(dyn(object).spec.podTemplate) ?
+            [dyn(object).spec.podTemplate] + dyn(object).spec.?volumeClaimTemplates.orValue([]) :
           has(dyn(object).spec.jobTemplate) ?
             [dyn(object).spec.jobTemplate, dyn(object).spec.jobTemplate.spec.template] : [])).exists(o,
         has(o.scheduling) || has(o.allowedTopologies) ||
@@ -53,26 +62,40 @@ spec:
           o.spec.?topologySpreadConstraints.orValue([]).exists(c, c.topologyKey.matches("(?i)nomad|kubelet"))) ||
         [o.?metadata.?labels.orValue({}), o.?metadata.?annotations.orValue({}), o.?spec.?nodeSelector.orValue({})]
           .exists(keys, size(keys) <= 500 && keys.exists(k, k.matches("(?i)nomad|kubelet") ||
-          k in ["allow-change.nomad-kubelet.io/","address-pinned","affinities","burst","constraints","consul-export","consul-import","consul-port","consul-service","consul-tag","gpu-selector","image-checksum","network-policies","node","nomad-import","nomad-port","nomad-tag","run","sandbox-network","site","vm-address","vm-cds","vm-cmdline","vm-cpu-features","vm-cpu-topology","vm-definition","vm-disk-bus","vm-firmware","vm-firmware-vars","vm-hugepages","vm-image-path","vm-initrd","vm-kernel","vm-lan","vm-lan-mac","vm-network","vm-network-card","vm-network-config","vm-on-stop","vm-pci-devices","vm-ready","vm-root-volume","vm-screen","vm-ssh-keys","vm-tpm","vm-user-data","vm-user-data-from"])))
+          k in ["allow-change.nomad-kubelet.io/","address-pinned","affinities","burst","constraints","consul-export","consul-import","consul-port","consul-service","consul-tag","gpu-selector","image-checksum","network-policies","node","nomad-import","nomad-port","nomad-tag","run","sandbox-network","separate-files","site","vm-address","vm-cds","vm-cmdline","vm-cpu-features","vm-cpu-topology","vm-definition","vm-disk-bus","vm-firmware","vm-firmware-vars","vm-hugepages","vm-image-path","vm-initrd","vm-kernel","vm-lan","vm-lan-mac","vm-network","vm-network-card","vm-network-config","vm-on-stop","vm-pci-devices","vm-ready","vm-root-volume","vm-screen","vm-ssh-keys","vm-tpm","vm-user-data","vm-user-data-from"])))
   variables:
     # The chart adds the other RuntimeClasses that select a VM.
     - {name: vms, expression: '["nomad-vm"]'}
+    # The chart adds the keys of the labels and taints that the configuration gives to Nodes.
+    - {name: configured, expression: '["type"]'}
+    - {name: refuses, expression: 'false'}
+    # A controller only copies the names of a workload that exists, and a restore those of a backup. Another site may
+    # have newer names.
+    - name: excused
+      expression: >-
+        request.operation == "CREATE" &&
+        (dyn(object).metadata.?ownerReferences.orValue([]).exists(o, o.?controller.orValue(false)) ||
+          "velero.io/restore-name" in dyn(object).metadata.?labels.orValue({})) ||
+        request.userInfo.username.matches("^system:serviceaccount:[^:]+:nomad-kubelet$")
     # The path of the pod template, or "-" if the kind has none.
     - name: path
       expression: >-
         {"Pod": "", "PodTemplate": "template.", "CronJob": "spec.jobTemplate.spec.template.", "Job": "spec.template.",
         "Deployment": "spec.template.", "ReplicaSet": "spec.template.", "StatefulSet": "spec.template.",
-        "DaemonSet": "spec.template.", "ReplicationController": "spec.template."}[?request.kind.kind].orValue("-")
+        "DaemonSet": "spec.template.", "ReplicationController": "spec.template.", "Sandbox": "spec.podTemplate.",
+        "SandboxTemplate": "spec.podTemplate."}[?request.kind.kind].orValue("-")
+    # BEGIN the parts of the object
     - name: pod
       expression: >-
         variables.path == "" ? dyn(object) : variables.path == "-" ? dyn({}) :
         variables.path == "spec.template." ? dyn(object).spec.?template.orValue({}) :
+        variables.path == "spec.podTemplate." ? dyn(object).?spec.?podTemplate.orValue({}) :
         variables.path == "template." ? dyn(object).template : dyn(object).spec.jobTemplate.spec.template
     - {name: spec, expression: 'dyn(variables.pod).?spec.orValue({})'}
     - {name: labels, expression: 'dyn(variables.pod).?metadata.?labels.orValue({})'}
     - {name: annotations, expression: 'dyn(variables.pod).?metadata.?annotations.orValue({})'}
     - name: claims
-      expression: 'request.kind.kind == "StatefulSet" ? dyn(object).spec.?volumeClaimTemplates.orValue([]) : []'
+      expression: 'variables.path == "-" ? [] : dyn(object).?spec.?volumeClaimTemplates.orValue([])'
     # Each part with metadata is [path, kind, part].
     - name: parts
       expression: >-
@@ -125,7 +148,87 @@ spec:
         variables.selectors.map(s, [s[0], dyn("Pod"), dyn("nodeSelector"), s[1]]) +
         variables.selecting.map(p, [dyn(p[0] + "tolerations"), dyn("Pod"), dyn("tolerations"),
           dyn(p[1].?tolerations.orValue([]).map(t, t.?key.orValue("")))])
-    # BEGIN generated from internal/contract/names by: go test ./test/docs -run Names -update
+    - {name: class, expression: 'dyn(variables.spec).?runtimeClassName.orValue("")'}
+    # Each claim that a VM does not use is [path, name].
+    - name: unused
+      expression: >-
+        variables.class == "" || !(variables.class in variables.vms) ? [] :
+        (dyn(variables.claims).map(c, ["spec.volumeClaimTemplates", string(c.?metadata.?name.orValue(""))]) +
+        dyn(variables.spec).?volumes.orValue([]).map(v, has(v.persistentVolumeClaim) || has(v.ephemeral),
+          [variables.path + "spec.volumes", string(v.name)]))
+        .filter(v, v[1] != dyn(variables.annotations)[?"nomad-kubelet.io/vm-root-volume"].orValue("") &&
+          !(dyn(variables.spec).?initContainers.orValue([]) + dyn(variables.spec).containers)
+            .exists(c, c.?volumeMounts.orValue([]).exists(m, m.name == v[1])))
+    # END the parts of the object
+    # BEGIN generated from those parts and from internal/contract/names by: go test ./test/docs -run Names -update
+    - name: oldPod
+      expression: >-
+        variables.path == "" ? dyn(oldObject) : variables.path == "-" ? dyn({}) :
+        variables.path == "spec.template." ? dyn(oldObject).spec.?template.orValue({}) :
+        variables.path == "spec.podTemplate." ? dyn(oldObject).?spec.?podTemplate.orValue({}) :
+        variables.path == "template." ? dyn(oldObject).template : dyn(oldObject).spec.jobTemplate.spec.template
+    - {name: oldSpec, expression: 'dyn(variables.oldPod).?spec.orValue({})'}
+    - {name: oldLabels, expression: 'dyn(variables.oldPod).?metadata.?labels.orValue({})'}
+    - {name: oldAnnotations, expression: 'dyn(variables.oldPod).?metadata.?annotations.orValue({})'}
+    - name: oldClaims
+      expression: 'variables.path == "-" ? [] : dyn(oldObject).?spec.?volumeClaimTemplates.orValue([])'
+    - name: oldParts
+      expression: >-
+        (request.kind.kind == "CronJob" ?
+          [[dyn("spec.jobTemplate."), dyn("workload"), dyn(oldObject).spec.jobTemplate]] : []) +
+        (variables.path == "" ? [] :
+          [[dyn(""), dyn(variables.path == "-" ? request.kind.kind : "workload"), dyn(oldObject)]]) +
+        (variables.path == "-" ? [] : [[dyn(variables.path), dyn("Pod"), dyn(variables.oldPod)]]) +
+        dyn(variables.oldClaims).map(c, [dyn("spec.volumeClaimTemplates[" + c.?metadata.?name.orValue("") + "]."),
+          dyn("PersistentVolumeClaim"), c]) +
+        dyn(variables.oldSpec).?volumes.orValue([]).map(v, has(v.ephemeral),
+          [dyn(variables.path + "spec.volumes[" + v.name + "].ephemeral.volumeClaimTemplate."),
+          dyn("PersistentVolumeClaim"), v.ephemeral.volumeClaimTemplate])
+    - name: oldAffinity
+      expression: >-
+        request.kind.kind == "PersistentVolume" ?
+          [dyn("spec.nodeAffinity"), dyn(oldObject).spec.?nodeAffinity.?required.?nodeSelectorTerms.orValue([])] :
+        [dyn(variables.path + "spec.affinity.nodeAffinity"),
+          dyn(dyn(variables.oldSpec).?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution
+            .?nodeSelectorTerms.orValue([]) +
+          dyn(variables.oldSpec).?affinity.?nodeAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([])
+            .map(p, p.preference))]
+    - name: oldSelecting
+      expression: >-
+        request.kind.kind == "RuntimeClass" ? [[dyn("scheduling."), dyn(oldObject).?scheduling.orValue({})]] :
+        variables.path == "-" ? [] : [[dyn(variables.path + "spec."), dyn(variables.oldSpec)]]
+    - name: oldSelectors
+      expression: >-
+        variables.oldSelecting.map(p, [dyn(p[0] + "nodeSelector"), p[1].?nodeSelector.orValue({})]) +
+        (variables.path == "-" ? [] : [[dyn(variables.path + "spec.topologySpreadConstraints"),
+          dyn(dyn(variables.oldSpec).?topologySpreadConstraints.orValue([]).map(c, c.topologyKey))]]) +
+        variables.oldAffinity[1].map(t,
+          [variables.oldAffinity[0], dyn(t.?matchExpressions.orValue([]).map(e, e.key))]) +
+        ["podAffinity", "podAntiAffinity"].map(name, name in dyn(variables.oldSpec).?affinity.orValue({}),
+          [dyn(variables.path + "spec.affinity." + name), dyn([dyn(variables.oldSpec).affinity[name]].map(a,
+            a.?requiredDuringSchedulingIgnoredDuringExecution.orValue([]).map(t, t.topologyKey) +
+            a.?preferredDuringSchedulingIgnoredDuringExecution.orValue([]).map(p, p.podAffinityTerm.topologyKey))[0])]) +
+        dyn(oldObject).?allowedTopologies.orValue([]).map(t,
+          [dyn("allowedTopologies"), dyn(t.?matchLabelExpressions.orValue([]).map(e, e.key))])
+    - name: oldSpots
+      expression: >-
+        variables.oldParts.map(p,
+          [dyn(p[0] + "metadata.labels"), p[1], dyn("labels"), p[2].?metadata.?labels.orValue({})]) +
+        variables.oldParts.map(p,
+          [dyn(p[0] + "metadata.annotations"), p[1], dyn("annotations"), p[2].?metadata.?annotations.orValue({})]) +
+        variables.oldSelectors.map(s, [s[0], dyn("Pod"), dyn("nodeSelector"), s[1]]) +
+        variables.oldSelecting.map(p, [dyn(p[0] + "tolerations"), dyn("Pod"), dyn("tolerations"),
+          dyn(p[1].?tolerations.orValue([]).map(t, t.?key.orValue("")))])
+    - {name: oldClass, expression: 'dyn(variables.oldSpec).?runtimeClassName.orValue("")'}
+    - name: oldUnused
+      expression: >-
+        variables.oldClass == "" || !(variables.oldClass in variables.vms) ? [] :
+        (dyn(variables.oldClaims).map(c, ["spec.volumeClaimTemplates", string(c.?metadata.?name.orValue(""))]) +
+        dyn(variables.oldSpec).?volumes.orValue([]).map(v, has(v.persistentVolumeClaim) || has(v.ephemeral),
+          [variables.path + "spec.volumes", string(v.name)]))
+        .filter(v, v[1] != dyn(variables.oldAnnotations)[?"nomad-kubelet.io/vm-root-volume"].orValue("") &&
+          !(dyn(variables.oldSpec).?initContainers.orValue([]) + dyn(variables.oldSpec).containers)
+            .exists(c, c.?volumeMounts.orValue([]).exists(m, m.name == v[1])))
     - name: names
       expression: >-
         {"allow-change.nomad-kubelet.io/": {"advised":["Lease's annotations"],"bare":["Lease's annotations"],"key":["allow-change.nomad-kubelet.io/ID"],"right":["Lease's annotations"]},
@@ -143,7 +246,7 @@ spec:
         "nomad-kubelet.io/allocation": {"advised":[],"bare":[],"key":["nomad-kubelet.io/allocation"],"right":["Pod's annotations","workload's annotations"]},
         "nomad-kubelet.io/applied-config": {"advised":[],"bare":[],"key":["nomad-kubelet.io/applied-config"],"right":["Lease's annotations"]},
         "nomad-kubelet.io/applied-taints": {"advised":[],"bare":[],"key":["nomad-kubelet.io/applied-taints"],"right":["Node's annotations"]},
-        "nomad-kubelet.io/burst": {"advised":["Pod's labels"],"bare":["Pod's labels with the value never"],"key":["nomad-kubelet.io/burst"],"right":["Pod's labels","PersistentVolumeClaim's labels"]},
+        "nomad-kubelet.io/burst": {"advised":["Pod's labels"],"bare":["Pod's labels with the value never"],"key":["nomad-kubelet.io/burst"],"right":["Pod's labels","Service's labels","PersistentVolumeClaim's labels"]},
         "nomad-kubelet.io/client": {"advised":["Pod's nodeSelector"],"bare":[],"key":["nomad-kubelet.io/client"],"right":["Node's labels","Pod's nodeSelector","Pod's annotations","workload's annotations","PersistentVolume's attributes"]},
         "nomad-kubelet.io/client-id": {"advised":["Pod's nodeSelector"],"bare":[],"key":["nomad-kubelet.io/client-id"],"right":["Node's labels","Pod's nodeSelector"]},
         "nomad-kubelet.io/constraints": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/constraints"],"right":["Pod's annotations"]},
@@ -165,7 +268,7 @@ spec:
         "nomad-kubelet.io/image-checksum": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/image-checksum"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/imported-allocation": {"advised":[],"bare":[],"key":["nomad-kubelet.io/imported-allocation"],"right":["EndpointSlice's annotations"]},
         "nomad-kubelet.io/ineligible": {"advised":["Pod's tolerations"],"bare":[],"key":["nomad-kubelet.io/ineligible"],"right":["Node's taints","Pod's tolerations"]},
-        "nomad-kubelet.io/installation": {"advised":[],"bare":[],"key":["nomad-kubelet.io/installation"],"right":["Pod's labels"]},
+        "nomad-kubelet.io/installation": {"advised":[],"bare":[],"key":["nomad-kubelet.io/installation"],"right":["Pod's labels","Service's labels"]},
         "nomad-kubelet.io/job": {"advised":[],"bare":[],"key":["nomad-kubelet.io/job"],"right":["Pod's annotations","workload's annotations"]},
         "nomad-kubelet.io/kvm": {"advised":["Pod's nodeSelector"],"bare":[],"key":["nomad-kubelet.io/kvm"],"right":["Node's labels","Pod's nodeSelector"]},
         "nomad-kubelet.io/lan-address": {"advised":[],"bare":[],"key":["nomad-kubelet.io/lan-address"],"right":["Pod's annotations","workload's annotations"]},
@@ -190,9 +293,10 @@ spec:
         "nomad-kubelet.io/restore": {"advised":[],"bare":[],"key":["nomad-kubelet.io/restore"],"right":["PersistentVolumeClaim's annotations"]},
         "nomad-kubelet.io/restore-status": {"advised":[],"bare":[],"key":["nomad-kubelet.io/restore-status"],"right":["PersistentVolumeClaim's annotations"]},
         "nomad-kubelet.io/retired": {"advised":["Pod's tolerations"],"bare":[],"key":["nomad-kubelet.io/retired"],"right":["Node's taints","Pod's tolerations"]},
-        "nomad-kubelet.io/run": {"advised":["Namespace's labels","Pod's labels with the value never","PersistentVolumeClaim's labels with the value never"],"bare":["Namespace's labels with the value always","Namespace's labels with the value sandbox","Namespace's labels with the value never","Pod's labels with the value never","PersistentVolumeClaim's labels with the value never"],"key":["nomad-kubelet.io/run"],"right":["Namespace's labels","Pod's labels with the value never","PersistentVolumeClaim's labels with the value never"]},
+        "nomad-kubelet.io/run": {"advised":["Namespace's labels","Pod's labels with the value never","PersistentVolumeClaim's labels with the value never"],"bare":["Namespace's labels with the value always","Namespace's labels with the value sandbox","Namespace's labels with the value never","Pod's labels with the value never","PersistentVolumeClaim's labels with the value never"],"key":["nomad-kubelet.io/run"],"right":["Namespace's labels","Pod's labels with the value never","Service's labels with the value never","PersistentVolumeClaim's labels with the value never"]},
         "nomad-kubelet.io/sandbox": {"advised":["Pod's nodeSelector"],"bare":[],"key":["nomad-kubelet.io/sandbox"],"right":["Node's labels","Pod's nodeSelector"]},
         "nomad-kubelet.io/sandbox-network": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/sandbox-network"],"right":["Pod's annotations"]},
+        "nomad-kubelet.io/separate-files": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/separate-files"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/site": {"advised":["Namespace's labels","Pod's nodeSelector"],"bare":["Namespace's labels with the value <beside run>"],"key":["nomad-kubelet.io/site"],"right":["Namespace's labels","Node's labels","Pod's nodeSelector","PersistentVolume's labels"]},
         "nomad-kubelet.io/snapshot": {"advised":[],"bare":[],"key":["nomad-kubelet.io/snapshot"],"right":["PersistentVolumeClaim's labels"]},
         "nomad-kubelet.io/snapshot-of": {"advised":[],"bare":[],"key":["nomad-kubelet.io/snapshot-of"],"right":["PersistentVolumeClaim's annotations"]},
@@ -202,7 +306,7 @@ spec:
         "nomad-kubelet.io/uninstalled": {"advised":[],"bare":[],"key":["nomad-kubelet.io/uninstalled"],"right":["Pod's nodeSelector"]},
         "nomad-kubelet.io/unready": {"advised":["Pod's tolerations"],"bare":[],"key":["nomad-kubelet.io/unready"],"right":["Node's taints","Pod's tolerations"]},
         "nomad-kubelet.io/virtual-node": {"advised":["Pod's nodeSelector"],"bare":[],"key":["nomad-kubelet.io/virtual-node"],"right":["Node's labels","Pod's nodeSelector"]},
-        "nomad-kubelet.io/vm": {"advised":[],"bare":[],"key":["nomad-kubelet.io/vm"],"right":["Pod's labels","PersistentVolumeClaim's labels","Service's labels"]},
+        "nomad-kubelet.io/vm": {"advised":[],"bare":[],"key":["nomad-kubelet.io/vm"],"right":["Pod's labels","Service's labels","PersistentVolumeClaim's labels"]},
         "nomad-kubelet.io/vm-address": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-address"],"right":["Pod's annotations","PersistentVolume's labels"]},
         "nomad-kubelet.io/vm-address-assigned": {"advised":[],"bare":[],"key":["nomad-kubelet.io/vm-address-assigned"],"right":["PersistentVolume's annotations"]},
         "nomad-kubelet.io/vm-address-refused": {"advised":[],"bare":[],"key":["nomad-kubelet.io/vm-address-refused"],"right":["PersistentVolume's annotations"]},
@@ -237,7 +341,7 @@ spec:
         "nomad-kubelet.io/vm-user-data": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-user-data"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/vm-user-data-from": {"advised":["Pod's annotations"],"bare":["Pod's annotations"],"key":["nomad-kubelet.io/vm-user-data-from"],"right":["Pod's annotations"]},
         "nomad-kubelet.io/volume": {"advised":[],"bare":[],"key":["nomad-kubelet.io/volume"],"right":["CertificateSigningRequest's signerName"]},
-        "nomad-kubelet.io/workload": {"advised":[],"bare":[],"key":["nomad-kubelet.io/workload"],"right":["Pod's labels"]},
+        "nomad-kubelet.io/workload": {"advised":[],"bare":[],"key":["nomad-kubelet.io/workload"],"right":["Pod's labels","Service's labels"]},
         "runtime.nomad-kubelet.io/": {"advised":["Pod's nodeSelector"],"bare":[],"key":["runtime.nomad-kubelet.io/CLASS"],"right":["Node's labels","Pod's nodeSelector"]}}
     - name: letters
       expression: >-
@@ -276,6 +380,7 @@ spec:
         "nomad-kubelet.io/run": "^run$",
         "nomad-kubelet.io/sandbox": "^sandbox$",
         "nomad-kubelet.io/sandbox-network": "^sandboxnetwork$",
+        "nomad-kubelet.io/separate-files": "^separatefiles$",
         "nomad-kubelet.io/site": "^site$",
         "nomad-kubelet.io/unready": "^unready$",
         "nomad-kubelet.io/virtual-node": "^virtualnode$",
@@ -388,16 +493,24 @@ spec:
           !(f.id in variables.names && variables.names[f.id].right.exists(p,
             p == f.place || p == f.place + " with the value " + f.value)) &&
           !(f.key in f.template && f.template[f.key] == f.keys[f.key]) &&
+          !(f.key in variables.configured && (f.scheduling || request.kind.kind == "Node")) &&
           !(variables.path == "" && f.path == "metadata.labels" && f.key == "run" &&
             f.value == object.metadata.?name.orValue(""))))
+    # These are the wrong keys for this copy of the policy. A key is not new if the old object has it in the same field,
+    # with the same value.
+    - name: judged
+      expression: >-
+        variables.wrong.map(list, list.filter(f, variables.refuses == (f.ours && !variables.excused &&
+          (request.operation == "CREATE" || !variables.oldSpots.exists(s,
+            s[0] == f.path && f.key in s[3] && (f.scheduling || s[3][f.key] == f.keys[f.key]))))))
     # The search for the nearest name is the only expensive step. With more keys, it could exceed the limit of CEL.
     - name: few
       expression: >-
-        variables.wrong.map(list, size(list.filter(f, (f.ours || f.near) && !(f.id in variables.names)))).sum() <= 16
+        variables.judged.map(list, size(list.filter(f, (f.ours || f.near) && !(f.id in variables.names)))).sum() <= 16
     # meant has the IDs of the names that the user can have meant. The first in the alphabet counts.
     - name: guessed
       expression: >-
-        variables.wrong.map(list, list.map(f, {"f": dyn(f), "meant": dyn(
+        variables.judged.map(list, list.map(f, {"f": dyn(f), "meant": dyn(
           f.id in variables.names ? [f.id] :
           !f.ours && !f.near ?
             ["nomad-kubelet.io/" + (f.key.matches("^(nomad|kubelet)([.]io)?/") ? f.last : f.key)]
@@ -437,39 +550,33 @@ spec:
                 "" : " in " + place)].map(text,
               "nomad-kubelet.io/" + g.f.last == ids[0] ? "write " + text : "did you mean " + text + "?")[0])[0])[0])[0]))
           .map(text, string(text)).join("; ")).filter(text, text != "").join("; ")
-    - {name: class, expression: 'dyn(variables.spec).?runtimeClassName.orValue("")'}
     - name: onlyForVMs
       expression: >-
         variables.class in variables.vms || !(variables.class in ["", "nomad-sandbox", "nomad-vm-pod"]) ? "" :
-        variables.ofVMs.map(k, k in dyn(variables.annotations),
+        variables.ofVMs.map(k, k in dyn(variables.annotations) && variables.refuses == (!variables.excused &&
+          (request.operation == "CREATE" || variables.oldClass in variables.vms ||
+            dyn(variables.oldAnnotations)[?k] != dyn(variables.annotations)[?k])),
           string(variables.path + "metadata.annotations[" + k + "] has no effect: it is for a VM, so set " +
           variables.path + "spec.runtimeClassName to nomad-vm")).join("; ")
     - name: unusedClaims
       expression: >-
-        variables.class == "" || !(variables.class in variables.vms) ? "" :
-        (dyn(variables.claims).map(c, ["spec.volumeClaimTemplates", string(c.?metadata.?name.orValue(""))]) +
-        dyn(variables.spec).?volumes.orValue([]).map(v, has(v.persistentVolumeClaim) || has(v.ephemeral),
-          [variables.path + "spec.volumes", string(v.name)]))
-        .filter(v, v[1] != dyn(variables.annotations)[?"nomad-kubelet.io/vm-root-volume"].orValue("") &&
-          !(dyn(variables.spec).?initContainers.orValue([]) + dyn(variables.spec).containers)
-            .exists(c, c.?volumeMounts.orValue([]).exists(m, m.name == v[1])))
+        variables.unused
+        .filter(v, variables.refuses == (!variables.excused && (request.operation == "CREATE" || !(v in variables.oldUnused))))
         .map(v, v[0] + "[" + v[1] + "] is a claim that the VM does not use: mount it, or name it in " +
           variables.path + "metadata.annotations[nomad-kubelet.io/vm-root-volume]").join("; ")
-    # kubectl prints equal warnings only once, so each names its object.
-    - {name: who, expression: 'request.kind.kind + " " + object.metadata.?name.orValue("") + ": "'}
-  # The API server drops a message of more than 5 KiB, and cuts all warnings short if they exceed 4 KiB together.
+    # The API server drops a message of more than 5 KiB, and cuts all warnings short if they exceed 4 KiB together.
+    - name: message
+      expression: >-
+        ((size(variables.suspects) == 0 ? [] : [
+          size(variables.slips) > 2000 ? variables.slips.substring(0, 2000) + "..." : variables.slips,
+          size(variables.onlyForVMs) > 700 ? variables.onlyForVMs.substring(0, 700) + "..." : variables.onlyForVMs]) +
+        [size(variables.unusedClaims) > 700 ? variables.unusedClaims.substring(0, 700) + "..." : variables.unusedClaims])
+        .map(text, text != "", string(text)).join("; ")
   validations:
-    - expression: size(variables.suspects) == 0 || variables.slips == ""
-      messageExpression: >-
-        variables.who + (size(variables.slips) > 2000 ? variables.slips.substring(0, 2000) + "..." : variables.slips)
-    - expression: size(variables.suspects) == 0 || variables.onlyForVMs == ""
-      messageExpression: >-
-        variables.who +
-        (size(variables.onlyForVMs) > 700 ? variables.onlyForVMs.substring(0, 700) + "..." : variables.onlyForVMs)
-    - expression: variables.unusedClaims == ""
-      messageExpression: >-
-        variables.who +
-        (size(variables.unusedClaims) > 700 ? variables.unusedClaims.substring(0, 700) + "..." : variables.unusedClaims)
+    # kubectl prints equal warnings only once, so each names its object.
+    - expression: variables.message == ""
+      messageExpression: 'request.kind.kind + " " + object.metadata.?name.orValue("") + ": " + variables.message'
+      reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

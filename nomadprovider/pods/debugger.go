@@ -63,7 +63,8 @@ func (dg *debugger) syncEphemeral(ctx context.Context, p *pass.Pass) (requeueAft
 		return 0, nil
 	}
 	p.Ephemeral = map[string]translate.EphemeralFacts{}
-	var errs []error
+	_, err = dg.deliverer.claims.FollowDebuggers(ctx, p.Pod) // one of them may have ended
+	errs := []error{err}
 	for i := range p.Pod.Spec.EphemeralContainers {
 		ec := &p.Pod.Spec.EphemeralContainers[i]
 		f, wait, err := dg.syncEphemeralContainer(ctx, p, ec)
@@ -177,6 +178,13 @@ func (dg *debugger) startEphemeral(
 	}
 	if err != nil {
 		return dg.ephemeralStartError(p.Pod, ec.Name, err)
+	}
+	refusal, err := dg.deliverer.claims.FollowDebuggers(ctx, p.Pod)
+	if err != nil {
+		return state, err
+	}
+	if refusal != "" && slices.ContainsFunc(ec.VolumeMounts, func(m corev1.VolumeMount) bool { return !m.ReadOnly }) {
+		return dg.failEphemeral(p.Pod, ec.Name, pass.ReasonUnsupported, refusal), nil
 	}
 	if state.Waiting = dg.awaitImage(p, ec.Name); state.Waiting != nil {
 		return state, nil

@@ -175,10 +175,10 @@ func (c *Controller) newKeeper() *podclaims.Keeper {
 			entry, _ := c.jobs.Get(uid)
 			return c.observer.withConfirmedEnds(entry)
 		},
-		OwnKernel: func(pod *corev1.Pod) bool {
+		Admitted: func(pod *corev1.Pod) (*corev1.Pod, bool) {
 			entry, _ := c.jobs.Get(pod.UID)
 			admitted := c.observer.admitted(pod, entry.Job)
-			return admitted.Sandbox || admitted.VMPod
+			return admitted.Pod(pod), admitted.Sandbox || admitted.VMPod
 		},
 		Watch:  func(pod *corev1.Pod) bool { return c.deliverer.watch(pod) },
 		Mounts: &podclaims.Mounts{Fleet: c.Fleet, Agents: c.agents, Sent: c.sent, Enqueue: c.queue.Add},

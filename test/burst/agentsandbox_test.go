@@ -62,7 +62,7 @@ func TestPlatformAgentSandbox(t *testing.T) {
 	}
 	want(claimed, kernel+`; awk -F '[ :]+' 'NR > 2 { print $2 }' /proc/net/dev`, "Starting gVisor\nlo\n")
 
-	// A claim cannot change the network of a warm pod. Only the pod says so.
+	// A claim cannot change the network of a warm pod.
 	const extensions = "extensions.agents.x-k8s.io/v1beta1"
 	agents.apply(extensions, "SandboxTemplate", "open",
 		`spec: {podTemplate: {spec: {containers: [{name: c, image: "busybox:1.36", command: [sleep, 1d]}]}}}`)
@@ -70,8 +70,10 @@ func TestPlatformAgentSandbox(t *testing.T) {
 	agents.kubectl("wait", "sandboxwarmpool/open", "--for=jsonpath={.status.readyReplicas}=1", "--timeout=2m")
 	agents.apply(extensions, "SandboxClaim", "late", `spec: {warmPoolRef: {name: open},
   additionalPodMetadata: {annotations: {nomad-kubelet.io/sandbox-network: none}}}`)
-	agents.kubectl("wait", "sandboxclaim/late", "--for=condition=Ready")
-	agents.awaitEvent("open-", "AnnotationIgnored", "sandbox-network")
+	agents.await("the change of the warm pod is refused", func() bool {
+		status := agents.kubectl("get", "sandboxes,sandboxclaims", "-o=jsonpath={..conditions[*].message}")
+		return strings.Contains(status, "sandbox-network] cannot change")
+	})
 
 	// The user of a Sandbox sees why it gets no pod.
 	agents.apply("agents.x-k8s.io/v1beta1", "Sandbox", "curious",

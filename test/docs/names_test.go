@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/names"
 )
 
@@ -99,6 +100,7 @@ func TestNamesOfThePolicy(t *testing.T) {
 		return strings.ReplaceAll(strings.TrimSpace(text.String()), "null", "[]")
 	}
 	var all, letters, longer, ofVMs, bare []string
+	kinds := map[annotations.Kind][]string{}
 	for _, id := range slices.Sorted(maps.Keys(names.All())) {
 		n := names.All()[id]
 		all = append(all, fmt.Sprintf("%q: %s", id,
@@ -112,6 +114,9 @@ func TestNamesOfThePolicy(t *testing.T) {
 		if len(n.Bare) > 0 {
 			bare = append(bare, strings.TrimPrefix(id, names.Prefix))
 		}
+		if slices.Contains(n.Advised, names.Place{Kind: names.Pod, Field: names.Annotations}.String()) {
+			kinds[annotations.KindOf(id)] = append(kinds[annotations.KindOf(id)], literal(id))
+		}
 		if n.VM {
 			ofVMs = append(ofVMs, literal(id))
 		}
@@ -123,7 +128,29 @@ func TestNamesOfThePolicy(t *testing.T) {
 	}
 	const policy = "deploy/kubernetes/names.yaml"
 	generated(t, policy, `k in \[.*\]`, "k in "+literal(bare))
-	generated(t, policy, `(?s)-run Names -update\n.*    # END`, "-run Names -update\n"+
+	const block, begin, end = `(?s)-run Names -update\n.*    # END generated`, "-run Names -update\n", "    # END generated"
+	generated(t, policy, block, begin+partsOfOldObject(t, policy)+
 		variable("names", "{}", all)+variable("letters", "{}", letters)+variable("longer", "{}", longer)+
-		variable("ofVMs", "[]", ofVMs)+"    # END")
+		variable("ofVMs", "[]", ofVMs)+end)
+	generated(t, "deploy/kubernetes/fixed.yaml", block, begin+variable("fixed", "[]", kinds[annotations.Fixed])+
+		variable("untilStart", "[]", kinds[annotations.UntilStart])+variable("ofVMs", "[]", ofVMs)+end)
+	if free := kinds[annotations.Free]; len(free) > 0 {
+		t.Errorf("package annotations does not know until when these can change: %s", free)
+	}
+}
+
+// partsOfOldObject returns the variables that take the object apart, for the old object. CEL has no functions.
+func partsOfOldObject(t *testing.T, policy string) string {
+	text, err := os.ReadFile("../../" + policy)
+	if err != nil {
+		t.Fatal(err)
+	}
+	parts := regexp.MustCompile(`(?s)# BEGIN the parts of the object\n(.*)    # END the parts`).FindStringSubmatch(string(text))[1]
+	parts = regexp.MustCompile(`(?m)^ *#.*\n`).ReplaceAllString(parts, "")
+	for _, found := range regexp.MustCompile(`- \{?name: (\w+)`).FindAllStringSubmatch(parts, -1) {
+		name := found[1]
+		parts = regexp.MustCompile(`(name: |variables\.)`+name+`\b`).
+			ReplaceAllString(parts, "${1}old"+strings.ToUpper(name[:1])+name[1:])
+	}
+	return strings.ReplaceAll(parts, "dyn(object)", "dyn(oldObject)")
 }

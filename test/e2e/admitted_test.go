@@ -14,6 +14,7 @@ import (
 )
 
 // An annotation that would get a new pod rejected gives a running one an event, and its files keep arriving.
+// The admission policy does not see a change through the status.
 func TestAdmittedOnce(t *testing.T) {
 	t.Parallel()
 	p := create(t, kube, namespace(t, kube), pod("p", obedient, func(p *corev1.Pod) {
@@ -26,7 +27,8 @@ func TestAdmittedOnce(t *testing.T) {
 	}))
 	await(t, kube, p, time.Minute, "ready", ready)
 	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"[mistyped"}}}`, translate.AnnotationConstraints)
-	_, err := kube.CoreV1().Pods(p.Namespace).Patch(t.Context(), p.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err := kube.CoreV1().Pods(p.Namespace).Patch(t.Context(), p.Name, types.MergePatchType, patch, metav1.PatchOptions{},
+		"status")
 	must(t, err)
 	eventually(t, time.Minute, "the file is updated", func() error {
 		if out, _, _ := execIn(t, p, "c", nil, "cat", "/v/all"); !strings.Contains(out, "mistyped") {

@@ -37,7 +37,8 @@ var fileDifferences = map[string][]string{
 }
 
 // The same random operations on files have the same results with runc, in a sandbox and in a VM pod, and leave the same
-// files on the client. Two writers keep each other's data. Where they might not, the pods get an event.
+// files on the client. Two writers keep each other's data. They have the annotation without which they
+// would be refused.
 //
 //test:lane default test-vm-pods
 func TestFilesAgree(t *testing.T) {
@@ -54,9 +55,6 @@ func TestFilesAgree(t *testing.T) {
 	if len(want) < 6*rounds || slices.Contains(slices.Collect(maps.Values(want)), "fails") {
 		t.Fatalf("with runc, the results are %.2000q", want)
 	}
-	if message, err := findEvent(t, kube, pods["runc"][1], "Approximated", "claim"); err == nil {
-		t.Errorf("a pod with runc has the event %q", message)
-	}
 	delete(pods, "runc")
 	for name, pair := range pods {
 		got, named := fileResults(t, pair), regexp.MustCompile(`^(`+strings.Join(fileDifferences[name], "|")+`)$`)
@@ -69,11 +67,7 @@ func TestFilesAgree(t *testing.T) {
 				t.Errorf("%s, seed %d, %s:\n got %s\nwant %s", name, *filesSeed, topic, got[topic], want[topic])
 			}
 		}
-		for _, p := range pair {
-			awaitEventWith(t, kube, p, "Approximated", "two pods can write to claim data")
-		}
 	}
-	awaitEventWith(t, kube, pods["sandbox"][0], "Approximated", "lose data if they append")
 }
 
 // fileopsImage returns an image with the program, and with files for its rounds.
@@ -117,7 +111,8 @@ func createFileops(t *testing.T, image string, rounds int, class option) []*core
 		}
 		return c
 	}
-	both, other, memory := pod("both", "", class, mountClaim("data")), pod("other", "", class, mountClaim("data")), emptyDir("memory")
+	both, other := pod("both", "", class, mountClaim("data"), separateFiles), pod("other", "", class, mountClaim("data"))
+	memory := emptyDir("memory")
 	memory.EmptyDir.Medium = corev1.StorageMediumMemory
 	both.Spec.Volumes = append(both.Spec.Volumes, emptyDir("own"), emptyDir("shared"), memory)
 	both.Spec.InitContainers = []corev1.Container{

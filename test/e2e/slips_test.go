@@ -8,15 +8,16 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/slipcases"
 )
 
-// kubectl gives the same warnings as translate, also in a namespace without the webhook. Events have them, too.
+// kubectl refuses and warns like translate, also in a namespace without the webhook. Events have them, too.
 func TestSlips(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
-	create(t, kube, ns, pod("p", idle, mock, func(p *corev1.Pod) {
+	create(t, kube, ns, pod("p", idle, mock, restored, func(p *corev1.Pod) {
 		p.Annotations = map[string]string{"vm-root-volume": "root", "nomad-kubelet.io/constraint": "a"}
 	}))
 	claim := newClaim("data", "1Gi")
@@ -33,7 +34,7 @@ func TestSlips(t *testing.T) {
 		return tryKubectl(t, manifest, "-n", ns, "apply", "--server-side", "--dry-run=server", "--validate=false", "-f", "-")
 	}
 	for _, c := range slipcases.All() {
-		if out, err := apply(c.Manifest); err != nil || !slices.Equal(slipcases.WarningsIn(out), c.Warnings) {
+		if out, err := apply(c.Manifest); (err != nil) != c.Refused() || !slices.Equal(slipcases.WarningsIn(out), c.Warnings) {
 			t.Errorf("%s\ngot %v: %s", c.Manifest, err, out)
 		}
 	}
@@ -42,13 +43,13 @@ func TestSlips(t *testing.T) {
 		"--validate=false", "-f", "-"); err != nil || strings.Contains(out, "Warning") {
 		t.Errorf("the policy has judged the request of a controller: %v: %s", err, out)
 	}
-	// The most expensive objects stay within the limits of CEL, beyond which there is no warning.
+	// The most expensive objects stay within the limits of CEL, beyond which nothing is found.
 	for count, want := range map[int]string{16: "did you mean", 500: "use a name from"} {
 		manifest := "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: many\n  annotations:\n"
 		for i := range count {
 			manifest += fmt.Sprintf("    nomad-kubelet.io/%.60s%d: a\n", strings.Repeat("vm-user-data-from", 4), i)
 		}
-		if out, err := apply(manifest); err != nil || !strings.Contains(out, want) {
+		if out, err := apply(manifest); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%d long names: want %q, got %v: %s", count, want, err, out)
 		}
 	}
@@ -88,4 +89,9 @@ spec:
 			return nil
 		})
 	}
+}
+
+// restored lets a pod have names without an effect, like one from a backup.
+func restored(p *corev1.Pod) {
+	metav1.SetMetaDataLabel(&p.ObjectMeta, "velero.io/restore-name", "test")
 }

@@ -253,7 +253,7 @@ func TestVirtualMachineErrors(t *testing.T) {
 		{"little", func(p *corev1.Pod) {
 			p.Spec.Containers[0].Resources.Requests[corev1.ResourceMemory] = resource.MustParse("192") // a typo for 192Mi
 		}, []string{"spec.containers[c].resources.requests.memory", "request at least 17Mi"}},
-		{"hotplug", func(p *corev1.Pod) { p.Annotations["nomad-kubelet.io/vm-hotplug"] = "true" },
+		{"hotplug", func(p *corev1.Pod) { p.Annotations["nomad-kubelet.io/vm-hotplug"] = "true"; restored(p) },
 			[]string{"metadata.annotations[nomad-kubelet.io/vm-hotplug]", "docs/vms"}},
 	} {
 		p := create(t, kube, ns, vmPod(tc.name, tc.opt))

@@ -101,6 +101,7 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 	}
 	saved := start("saved", "saved", mountClaim("data"))
 	running := start("running", "running", func(p *corev1.Pod) {
+		restored(p) // it does not use this claim
 		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: "other", VolumeSource: corev1.VolumeSource{
 			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "other"},
 		}})
@@ -111,7 +112,8 @@ func TestVirtualMachineUpgrade(t *testing.T) {
 		t.Helper()
 		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{"step":%q,%q:"other"}}}`, step,
 			translate.AnnotationVMRootVolume)
-		_, err := h.kube.CoreV1().Pods(ns).Patch(t.Context(), running.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		_, err := h.kube.CoreV1().Pods(ns).Patch(t.Context(), running.Name, types.MergePatchType, patch, metav1.PatchOptions{},
+			"status") // the admission policy would refuse the change
 		must(t, err)
 		if bootAt(running, step) != runningBoot {
 			t.Errorf("%s: the running VM has booted again", step)

@@ -50,8 +50,7 @@ func (s addressSite) testAddressPage(t *testing.T) {
 	wantMatches(t, follow("Whose address it is"), "root-lasting-0 +"+first.address)
 	vm := first
 	s.hold(t, vm, func() {
-		s.sh(t, "kubectl annotate --overwrite pod lasting-0 nomad-kubelet.io/vm-address=10.77.0.2")
-		s.expect(t, "kubectl events --for pod/lasting-0", "vm-address has no effect")
+		s.expect(t, "! kubectl annotate --overwrite pod lasting-0 nomad-kubelet.io/vm-address=10.77.0.2", "cannot change")
 		wantMatches(t, follow("Stop and start it"), vm.address)
 		vm = s.awaitVM(t, vm)
 	})

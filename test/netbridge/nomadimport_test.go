@@ -172,7 +172,7 @@ func (m *imports) stopInstance(port int) {
 // create creates a Service with annotations, given as keys and values.
 func (m *imports) create(name string, annotations ...string) {
 	svc := &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
-	svc.Name = name
+	svc.Name, svc.Labels = name, map[string]string{"velero.io/restore-name": "test"} // or a misspelled key is refused
 	for pair := range slices.Chunk(annotations, 2) {
 		metav1.SetMetaDataAnnotation(&svc.ObjectMeta, pair[0], pair[1])
 	}

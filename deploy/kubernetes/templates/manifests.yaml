@@ -1,6 +1,6 @@
 {{- /* These manifests are not templates, because the development cluster applies them without Helm. */}}
 {{- $files := list "serviceaccount.yaml" "rbac.yaml" "admission.yaml" "runtimeclass.yaml" "sandbox.yaml" "vmpod.yaml"
-  "storage.yaml" "webhook.yaml" "names.yaml" "volumeroles.yaml" }}
+  "storage.yaml" "webhook.yaml" "names.yaml" "fixed.yaml" "volumeroles.yaml" }}
 {{- include "nomad-kubelet.checkSite" . }}
 {{- $suffix := include "nomad-kubelet.suffix" . }}
 {{- $nodes := include "nomad-kubelet.nodeNames" . | fromJsonArray }}
@@ -11,7 +11,12 @@
 {{- $pause := "registry.k8s.io/pause:3.10.1" }}
 {{- $images := list }}
 {{- $vms := list "nomad-vm" (print "nomad-vm" $suffix) }}
+{{- $nodeKeys := .Values.config.nodeLabels | default dict | keys }}
 {{- range .Values.config.virtualNodes | default (list (dict "name" (print "nomad" $suffix))) }}
+  {{- $nodeKeys = .labels | default dict | keys | concat $nodeKeys }}
+  {{- range .taints }}
+    {{- $nodeKeys = append $nodeKeys .key }}
+  {{- end }}
   {{- /* Without the class, no pod can ask for a kernel and get a runtime of the operator that has only its name. */}}
   {{- $runtimes := .runtimes | default dict }}
   {{- if and (hasKey $runtimes "nomad-sandbox") (not (dig "nomad-sandbox" "sandbox" false $runtimes)) }}
@@ -37,6 +42,12 @@
 {{- if and $suffix (eq . "storage.yaml") }}
   {{- /* The CSIDriver objects exist once. */}}
   {{- $text = splitList "---\n" $text | last }}
+{{- end }}
+{{- if eq . "names.yaml" }}
+  {{- /* NamePolicies in embed.go makes the same copy. */}}
+  {{- $text = $text | replace `'["type"]'` (append $nodeKeys "type" | uniq | sortAlpha | toJson | quote) }}
+  {{- $text = print $text "---\n" ($text | replace "nomad-kubelet-names" "nomad-kubelet-slips" | replace "[Warn]" "[Deny]"
+    | replace "refuses, expression: 'false'" "refuses, expression: 'true'") }}
 {{- end }}
 {{- if ne . "serviceaccount.yaml" }}
   {{- $text = include "nomad-kubelet.ofSite" (list $.Values.config.site $text) }}

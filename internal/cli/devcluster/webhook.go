@@ -2,8 +2,10 @@ package devcluster
 
 import (
 	"context"
+	"maps"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,10 +19,15 @@ import (
 
 var webhookService = regexp.MustCompile(`service: \{.*path: (/\w+)\}`)
 
-// webhookManifests returns names.yaml, and webhook.yaml with the address of this machine in place of the Service.
+// webhookManifests returns the policies for names, and webhook.yaml with this machine in place of the Service.
 func (c *Cluster) webhookManifests() string {
 	address := net.JoinHostPort(c.Config().Kubelet.NodeIP, strconv.Itoa(c.Ports.Webhook))
-	return deploykubernetes.Names + "---\n" +
+	var keys []string
+	for _, n := range c.providerConfig().VirtualNodes {
+		keys = append(keys, n.NodeKeys()...)
+	}
+	keys = append(keys, slices.Sorted(maps.Keys(c.providerConfig().NodeLabels))...)
+	return deploykubernetes.NamePolicies(keys...) + "---\n" +
 		webhookService.ReplaceAllString(deploykubernetes.Webhook, "url: https://"+address+"$1")
 }
 

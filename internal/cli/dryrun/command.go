@@ -66,7 +66,7 @@ them, unless you set --real-job or that layout cannot express the pod.`,
 			}
 			defer debug.SetMemoryLimit(debug.SetMemoryLimit(translateMemory))
 			set := newManifests(cmp.Or(namespace, corev1.NamespaceDefault), own)
-			set.vms = slips.VMClasses(to.in.Node.Runtimes)
+			set.vms, set.nodeKeys = slips.VMClasses(to.in.Node.Runtimes), to.node.NodeKeys()
 			for _, file := range files {
 				if err := set.read(cmd.Context(), file, cmd.InOrStdin(), recursive); err != nil {
 					return printable.Error(err)
@@ -176,7 +176,7 @@ func translateAll(set *manifests, to target, o dryRunOptions, out, errOut io.Wri
 	stated := map[string]bool{} // the notes that hold for the whole node
 	summary := dryRunSummary{
 		node: to.node, run: o.run, unchecked: set.unchecked, access: smallestAccess(in.Node.HostAccess),
-		found: map[podfit.Rule]int{}, slips: len(set.slips),
+		found: map[podfit.Rule]int{}, slips: len(set.slips), refusedSlips: set.refusedSlips,
 	}
 	for i, p := range set.pods {
 		if o.run == offload.Always && exempt(p.pod) {

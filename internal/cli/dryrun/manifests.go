@@ -51,6 +51,9 @@ type manifests struct {
 	unchecked int
 	// slips has a warning for each of our names that has no effect. vms are the RuntimeClasses that select a VM.
 	slips, vms []string
+	// refusedSlips counts those for which a cluster refuses the object. nodeKeys are configured, and so no reason for that.
+	refusedSlips int
+	nodeKeys     []string
 	// These are the sums for the limits of the whole input. jsonBytes includes what aliases repeat.
 	textBytes, jsonBytes, objects, values int
 }

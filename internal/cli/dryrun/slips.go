@@ -22,7 +22,13 @@ var (
 
 func (m *manifests) warnOfSlips(source, kind string, o metav1.Object) {
 	for _, slip := range slips.In(kind, o, m.vms) {
-		m.slips = append(m.slips, fmt.Sprintf("%.600s: warning: %.1000s", source, slip))
+		configured := func(key string) bool { return strings.HasSuffix(slip.Field, "["+key+"]") }
+		verdict := "warning"
+		if slip.Certain() && !slices.ContainsFunc(m.nodeKeys, configured) && metav1.GetControllerOfNoCopy(o) == nil {
+			verdict = "refused"
+			m.refusedSlips++
+		}
+		m.slips = append(m.slips, fmt.Sprintf("%.600s: %s: %.1000s", source, verdict, slip))
 	}
 }
 

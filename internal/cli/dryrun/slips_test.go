@@ -21,6 +21,9 @@ func TestSlipsOfAllKinds(t *testing.T) {
 		if got := slipcases.WarningsIn(out.String()); !slices.Equal(got, c.Warnings) {
 			t.Errorf("%s\ngot %q, %v", c.Manifest, got, err)
 		}
+		if strings.Contains(out.String(), ": refused: ") != c.Refused() || c.Refused() && err == nil {
+			t.Errorf("%s\nwant a refusal: %t, got %v:\n%s", c.Manifest, c.Refused(), err, &out)
+		}
 	}
 }
 

@@ -25,7 +25,7 @@ type dryRunSummary struct {
 	// unchecked counts the skipped objects that may have pods.
 	unchecked int
 	// slips counts our names that have no effect, and the unused claims of VMs.
-	slips int
+	slips, refusedSlips int
 	// access is the node's host access, and what the helped workloads need beyond it.
 	access translate.HostAccess
 }
@@ -73,7 +73,7 @@ func (s *dryRunSummary) write(w io.Writer) error {
 		{s.rejectedButExempt, "Of these, run=always leaves on the regular nodes", " (see --run always)"},
 		{s.leftOut, "Other workloads, which stay on the regular nodes", ""},
 		{s.unchecked, "Skipped objects whose pods, if any, are not checked", ""},
-		{s.slips, "Labels, annotations and claims of VMs that have no effect", "; see the warnings"},
+		{s.slips, "Labels, annotations and claims of VMs that have no effect", "; see above"},
 		{s.rejectedClaims, "Other claims that get no volume", ""},
 		{s.losePolicy, "Workloads whose NetworkPolicy the node does not enforce", "; " + fixPolicy(s.node)},
 		{s.found[podfit.NodeLabels] + s.found[podfit.MissingTopology], "Workloads whose scheduling rules the node cannot meet",
@@ -116,6 +116,8 @@ func (s *dryRunSummary) err() error {
 			s.rejected, s.accepted+s.rejected, s.node.Name)
 	case s.rejectedClaims > 0:
 		return fmt.Errorf("translate: %d of the claims cannot get a volume on virtual node %s", s.rejectedClaims, s.node.Name)
+	case s.refusedSlips > 0:
+		return fmt.Errorf("translate: the cluster refuses %d of the names and claims that have no effect", s.refusedSlips)
 	}
 	return nil
 }

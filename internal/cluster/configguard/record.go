@@ -65,7 +65,7 @@ func (g Guard) read(ctx context.Context) (record, error) {
 	return r, nil
 }
 
-// defaultThreshold stands for an unset threshold of diskPressure. Earlier releases stored nothing for their own default,
+// defaultThreshold represents an unset threshold of diskPressure. Earlier releases stored nothing for their own default,
 // so an upgrade is a change of that key.
 const defaultThreshold = "default"
 

@@ -64,8 +64,8 @@ type Keeper struct {
 	Claims func(*corev1.Pod) map[string]translate.Claim
 	// Pod returns nil for a deleted pod.
 	Pod func(types.UID) *corev1.Pod
-	// OwnKernel reports whether a pod is a sandbox or a VM pod.
-	OwnKernel func(*corev1.Pod) bool
+	// Admitted returns a pod with the annotations that it was admitted with, and whether it is a sandbox or a VM pod.
+	Admitted func(*corev1.Pod) (_ *corev1.Pod, ownKernel bool)
 	// Entry returns the jobs of a pod. In it, an allocation has ended only if its containers cannot run any more.
 	Entry func(types.UID) allocs.Entry
 	// Enqueue requeues a pod now. Await requeues it at the next change of a reservation or a client.

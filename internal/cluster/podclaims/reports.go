@@ -81,7 +81,7 @@ func (k *Keeper) Hear(client string) {
 		if !ok || slices.ContainsFunc(k.Entry(h.UID).Allocs, ended) {
 			continue
 		}
-		if k.Ledger.Learn(h, func() { k.place(h.UID, placed{namespace: r.Namespace}) }) {
+		if k.Ledger.Learn(k.withWrites(h), func() { k.place(h.UID, placed{namespace: r.Namespace}) }) {
 			k.Log.Info("an agent has reported a reservation that Nomad lacks", "pod", h.Pod(), "client", client)
 			k.Enqueue(h.UID)
 		}
@@ -96,7 +96,7 @@ func (k *Keeper) awaited(h reservation.Holder) reservation.Verdict {
 	}
 	for _, client := range k.Fleet.Clients() {
 		mayHave := slices.ContainsFunc(h.Uses, func(u reservation.Use) bool {
-			return u.Client == client.ID || u.Client == "" && (u.Scope != reservation.Anybody || h.VM)
+			return u.Client == client.ID || u.Client == "" && (u.Scope != reservation.Anybody || h.VM || h.OwnKernel)
 		})
 		switch _, heard := k.heard.Load(client.ID); {
 		case heard || !mayHave:

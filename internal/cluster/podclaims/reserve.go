@@ -3,7 +3,10 @@ package podclaims
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/fleet"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
@@ -27,7 +30,8 @@ func NeedsFiles(job allocs.Job, vm bool) bool { return vm || job.Layout >= trans
 
 // holder returns the reservation that a pod needs.
 func (k *Keeper) holder(p Pod) (h reservation.Holder, usable bool) {
-	return reservationOf(p, k.Claims(p.Pod))
+	h, usable = reservationOf(p, k.Claims(p.Pod))
+	return h.WithWrites(k.Admitted(p.Pod)), usable
 }
 
 func reservationOf(p Pod, claims map[string]translate.Claim) (h reservation.Holder, usable bool) {
@@ -96,9 +100,18 @@ func (k *Keeper) Wait(p Pod, v reservation.Verdict) (message string, retryAfter 
 	if _, gone := k.Fleet.Client(v.Other.Client); gone && v.Other.Allocation != "" || foreign || k.inRollCall() {
 		retryAfter = retry
 	}
-	message = v.Reason + k.location(v.Other)
+	message = k.explain(p.Pod, v)
 	k.Events.FailedMount(p.Pod, message)
 	return message, retryAfter
+}
+
+// explain returns why a pod waits, and what would end that.
+func (k *Keeper) explain(pod *corev1.Pod, v reservation.Verdict) string {
+	text, other := v.Reason+k.location(v.Other), k.Pod(v.Other.UID)
+	if other == nil || other.DeletionTimestamp != nil || strings.Contains(text, " run: ") {
+		return text // the other pod is leaving, or its client needs an operator
+	}
+	return text + advice(pod, v)
 }
 
 // location continues a sentence about a holder with its client, and with what an operator can do.
@@ -190,8 +203,6 @@ func (k *Keeper) Sync(ctx context.Context, p Pod) (_ Next, err error) {
 		return Later, nil
 	} else if !usable || k.Ledger.Reserve(h).Wait {
 		return Withdraw, nil
-	} else {
-		k.warnOfWriters(p.Pod, h)
 	}
 	k.place(uid, placed{namespace: p.Entry.Job.Namespace})
 	err = k.store(ctx, h)
@@ -206,7 +217,7 @@ func (k *Keeper) pinOutdated(p Pod) bool {
 	}
 	h, v := k.Check(p)
 	if v.Reason != "" {
-		k.Events.FailedMount(p.Pod, v.Reason+k.location(v.Other))
+		k.Events.FailedMount(p.Pod, k.explain(p.Pod, v))
 	}
 	if _, usable := k.holder(p); v.Wait || !usable || p.Profile.Client != "" {
 		return false

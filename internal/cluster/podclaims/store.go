@@ -121,6 +121,9 @@ func (k *Keeper) Load(ctx context.Context, jobs Existing) {
 			err = k.addUnrecorded(attempt, jobs, holders)
 		}
 		if cancel(); err == nil {
+			for uid, h := range holders {
+				holders[uid] = k.withWrites(h)
+			}
 			k.beginRollCall()
 			k.Ledger.Load(slices.Collect(maps.Values(holders)))
 			k.hearAll()

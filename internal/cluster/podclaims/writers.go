@@ -1,68 +1,54 @@
 package podclaims
 
 import (
-	"fmt"
-	"maps"
+	"context"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/podevents"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/reservation"
-	"github.com/nomad-kubelet/nomad-kubelet/translate"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 )
 
-// warnOfWriters tells a pod that is about to start, and the pods that it joins, if they write to a claim from two
-// kernels. Each gets one event with all such claims.
-func (k *Keeper) warnOfWriters(pod *corev1.Pod, h reservation.Holder) {
-	type writer struct {
-		pod             *corev1.Pod
-		writable, meets map[string]bool
+// withWrites completes a reservation from before this leader, because earlier releases have not stored how pods write.
+func (k *Keeper) withWrites(h reservation.Holder) reservation.Holder {
+	if pod := k.Pod(h.UID); pod != nil {
+		return h.WithWrites(k.Admitted(pod))
 	}
-	own, ownKernel := &writer{pod, writableClaims(pod), map[string]bool{}}, k.OwnKernel(pod)
-	writers := map[types.UID]*writer{pod.UID: own}
-	for _, u := range h.Uses {
-		if u.ReadOnly || !own.writable[u.Claim] {
-			continue
-		}
-		users, _ := k.Ledger.Users(types.NamespacedName{Namespace: pod.Namespace, Name: u.Claim})
-		for _, user := range users {
-			other := k.Pod(user.UID)
-			if other == nil || user.UID == pod.UID || user.ReadOnly || !ownKernel && !k.OwnKernel(other) {
-				continue
-			}
-			if writers[user.UID] == nil {
-				writers[user.UID] = &writer{other, writableClaims(other), map[string]bool{}}
-			}
-			if w := writers[user.UID]; w.writable[u.Claim] {
-				own.meets[u.Claim], w.meets[u.Claim] = true, true
-			}
-		}
-	}
-	for _, w := range writers {
-		if len(w.meets) > 0 {
-			k.Events.Event(w.pod, podevents.Writers, corev1.EventTypeWarning, "Approximated", fmt.Sprintf(
-				"two pods can write to claim %s, and one is a sandbox or a VM pod: they share no locks, and can "+
-					"lose data if they write to one file: give each pod its own files, or use runc for both",
-				strings.Join(slices.Sorted(maps.Keys(w.meets)), " and to claim ")))
-		}
-	}
+	return h
 }
 
-// writableClaims returns the claims that a container of the pod mounts without readOnly.
-func writableClaims(pod *corev1.Pod) map[string]bool {
-	written, claims := map[string]bool{}, map[string]bool{}
-	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		for _, m := range c.VolumeMounts {
-			written[m.Name] = written[m.Name] || !m.ReadOnly
-		}
+// FollowDebuggers makes a pod a writer of the claims that its ephemeral containers write to, until these have ended. If
+// another writer is in the way, it returns the message for them.
+func (k *Keeper) FollowDebuggers(ctx context.Context, pod *corev1.Pod) (refusal string, err error) {
+	if !reservation.HasClaims(pod) {
+		return "", nil
 	}
-	for _, v := range pod.Spec.Volumes {
-		if claim := translate.ClaimName(pod, &v); claim != "" && written[v.Name] {
-			claims[claim] = true
-		}
+	v, changed := k.Ledger.SetWrites(k.Admitted(pod))
+	if v.Wait {
+		return v.Reason + ". " + noLocks + ": mount the claim with readOnly", nil
 	}
-	return claims
+	if changed {
+		k.update(pod.UID, func(r *record) { r.stored = false })
+	}
+	if h, _ := k.Ledger.Get(pod.UID); h.Allocation != "" && !k.record(pod.UID).ended {
+		err = k.store(ctx, h)
+	}
+	return "", err
+}
+
+const noLocks = "A sandbox or a VM pod shares no locks with other pods"
+
+// advice returns the sentences that say what to change, if a pod may wait for as long as the other one runs.
+func advice(pod *corev1.Pod, v reservation.Verdict) (text string) {
+	if v.Rule == reservation.RuleOneKernel {
+		text = ". " + noLocks + ": mount the claim with readOnly. If each writer has its own files, add the volume to the " +
+			"annotation " + annotations.SeparateFiles
+	}
+	alone := slices.Contains([]reservation.Rule{reservation.RuleOneKernel, reservation.RuleVM, reservation.RuleOnePod}, v.Rule)
+	if owner := metav1.GetControllerOfNoCopy(pod); alone && owner != nil && owner.Kind == "ReplicaSet" {
+		text += ". A rolling update waits forever: give the Deployment one replica, and the strategy Recreate"
+	}
+	return text
 }

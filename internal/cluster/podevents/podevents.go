@@ -20,8 +20,6 @@ const (
 	Client
 	// Sync is the error of the last pass.
 	Sync
-	// Writers is about other pods that write to the pod's claims.
-	Writers
 	topics
 )
 

@@ -3,6 +3,8 @@
 //   - A ReadWriteOncePod volume belongs to one pod.
 //   - A VM shares a volume only if both pods read it. Two VMs would corrupt the disk, and a container could replace it
 //     with another file, which qemu opens as root.
+//   - A sandbox or a VM pod is the only writer of its volume, because it shares no locks with other pods. A pod can say
+//     that its files are separate.
 //   - No writer joins one of another cluster, or one whose pod no longer exists. Kubernetes cannot know of these, and
 //     has usually made the new pod to replace them. ReadWriteMany and the host volumes of Nomad are exempt.
 //
@@ -60,6 +62,10 @@ type Use struct {
 	Kind     Kind   `json:"kind"`
 	Scope    Scope  `json:"scope"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
+	// Unwritten is true if the volume is not ReadOnly, but all of its mounts are.
+	Unwritten bool `json:"unwritten,omitempty"`
+	// Separate is true if the pod has no file in common with other writers.
+	Separate bool `json:"separate,omitempty"`
 	// Client is the ID of the only client that has the volume, or empty.
 	Client string `json:"client,omitempty"`
 	// Handle is the name of a Local or Host volume on its client. Earlier releases have not stored it.
@@ -75,6 +81,8 @@ type Holder struct {
 	Name      string    `json:"name"`
 	VM        bool      `json:"vm,omitempty"`
 	Uses      []Use     `json:"uses"`
+	// OwnKernel is true for a sandbox and a VM pod. Earlier releases have not stored it; see [Holder.WithWrites].
+	OwnKernel bool `json:"ownKernel,omitempty"`
 	// Incomplete is true if the pod may also use any Local or Host volume of its namespace.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Client is the ID of the pod's client. It is empty while Nomad is free to choose.

@@ -90,7 +90,11 @@ func (l *Ledger) checkLocked(h Holder) Verdict {
 			return Verdict{Wait: true, Reason: b.reason}
 		}
 	}
-	var others []Holder
+	return judge(h, l.othersLocked(h))
+}
+
+// othersLocked returns the holders that a pod must reckon with.
+func (l *Ledger) othersLocked(h Holder) (others []Holder) {
 	if l.Foreign != nil {
 		others = slices.DeleteFunc(l.Foreign(), func(other Holder) bool { return !concerns(h, other) })
 	}
@@ -103,7 +107,7 @@ func (l *Ledger) checkLocked(h Holder) Verdict {
 		others = append(others, other)
 	}
 	slices.SortFunc(others, func(a, b Holder) int { return cmp.Compare(a.UID, b.UID) }) // for a stable reason
-	return judge(h, others)
+	return others
 }
 
 // Reserve gives a pod all its volumes, on the client of the verdict. If the pod must wait, nothing changes. A

@@ -16,7 +16,20 @@ type Verdict struct {
 	Reason string
 	// Other is the pod that Reason is about, if any.
 	Other Holder
+	// Rule is that of the Reason, if Other is in the way.
+	Rule Rule
 }
+
+// Rule says why a volume is not for all pods. It completes "the claim is".
+type Rule string
+
+// The values of Rule.
+const (
+	RuleVM        Rule = "a VM's disk"
+	RuleOnePod    Rule = "ReadWriteOncePod"
+	RuleOneClient Rule = "ReadWriteOnce"
+	RuleOneKernel Rule = "for one writer"
+)
 
 // judge applies the rules to a pod and the other holders.
 func judge(h Holder, others []Holder) Verdict {
@@ -38,12 +51,12 @@ func judge(h Holder, others []Holder) Verdict {
 			reason := fmt.Sprintf("claim %s/%s is %s and in use by %s", h.Namespace, u.Claim, rule, nameFor(h, other))
 			if u.Kind == Address {
 				reason = u.Volume + " is still in use by " + nameFor(h, other)
-			} else if rule == "ReadWriteOncePod" { // upstream's storage suite looks for the kubelet's words
+			} else if rule == RuleOnePod { // upstream's storage suite looks for the kubelet's words
 				reason = "volume uses the ReadWriteOncePod access mode and is already in use by another pod: " + reason
 			}
 			switch {
 			case scope == OnePod || other.Client == "" || v.Client != "" && v.Client != other.Client:
-				return Verdict{Wait: true, Other: other, Reason: reason}
+				return Verdict{Wait: true, Other: other, Reason: reason, Rule: rule}
 			case v.Client == "":
 				v = Verdict{Client: other.Client, Other: other, Reason: reason}
 			}
@@ -53,21 +66,24 @@ func judge(h Holder, others []Holder) Verdict {
 }
 
 // between returns the strictest rule between one use of h and another pod. An unknown scope counts as OnePod.
-func between(h Holder, u Use, other Holder) (scope Scope, rule string) {
+func between(h Holder, u Use, other Holder) (scope Scope, rule Rule) {
 	scope = Anybody
 	for _, o := range other.Uses {
 		switch {
 		case !sameVolume(h, u, other, o):
 		case (h.VM || other.VM) && !(u.ReadOnly && o.ReadOnly):
-			return OnePod, "a VM's disk"
+			return OnePod, RuleVM
 		case u.Scope == OnePod || o.Scope != Anybody && o.Scope != OneClient:
-			return OnePod, "ReadWriteOncePod"
+			return OnePod, RuleOnePod
 		case (other.Foreign.Cluster != "" || other.abandoned) && !u.ReadOnly && !o.ReadOnly &&
 			(u.Kind == Local || u.Scope == OneClient):
-			return OnePod, "ReadWriteOnce"
+			return OnePod, RuleOneClient
 		case u.Scope == OneClient || o.Scope == OneClient:
-			scope, rule = OneClient, "ReadWriteOnce"
+			scope, rule = OneClient, RuleOneClient
 		}
+	}
+	if lacksLocks(h, u, other) {
+		return OnePod, RuleOneKernel
 	}
 	return scope, rule
 }

@@ -2,7 +2,7 @@
 // place. It also finds the claims that a VM does not use.
 //
 // The policy in deploy/kubernetes/names.yaml has the same rules and texts, for kubectl. TestSlips in test/e2e compares
-// them.
+// them. It refuses a slip that [Slip.Certain] selects, unless the object had it before, or a controller has copied it.
 //
 // The rules of scheduling that it checks are a pod's nodeSelector, tolerations, node affinity and each topologyKey, the
 // scheduling of a RuntimeClass, the allowedTopologies of a StorageClass and the nodeAffinity of a PersistentVolume.
@@ -43,6 +43,9 @@ type Slip struct {
 }
 
 func (s Slip) String() string { return s.Field + " " + s.Effect + ": " + s.Fix }
+
+// Certain reports whether the name is ours for sure. One without our prefix can be somebody else's.
+func (s Slip) Certain() bool { return s.Kind != Unprefixed }
 
 const noEffect = "has no effect"
 

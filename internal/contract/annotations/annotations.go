@@ -28,7 +28,7 @@ func KindOf(name string) Kind {
 	case "vm-user-data", "vm-user-data-from", "vm-network-config", "vm-ssh-keys", "vm-cds", "vm-image-path",
 		"image-checksum":
 		return UntilStart
-	case "constraints", "affinities", "sandbox-network", "gpu-selector":
+	case "constraints", "affinities", "sandbox-network", "gpu-selector", "separate-files":
 		return Fixed
 	}
 	if strings.HasPrefix(name, "vm-") {

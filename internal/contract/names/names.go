@@ -155,11 +155,16 @@ func (n *Name) add(p Place, yours bool) {
 		if n.Bare = append(n.Bare, p.Has(value)); p.exclusive {
 			allow(p.Has(value), yours)
 		}
+		if p.exclusive && p.is(podLabels) {
+			allow(serviceLabels.Has(value), false)
+		}
 	}
 	if p.exclusive {
 		return
 	}
-	allow(p.String(), yours)
+	if allow(p.String(), yours); p.is(podLabels) { // kubectl expose copies the labels of a pod or a workload
+		allow(serviceLabels.String(), false)
+	}
 	switch {
 	case p.is(nodeLabels):
 		allow(podSelector.String(), !yours)

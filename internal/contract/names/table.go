@@ -11,6 +11,7 @@ var (
 	nodeLabels           = Place{Kind: "Node", Field: Labels}
 	nodeAnnotations      = Place{Kind: "Node", Field: Annotations}
 	nodeTaints           = Place{Kind: "Node", Field: "taints"}
+	serviceLabels        = Place{Kind: "Service", Field: Labels}
 	serviceAnnotations   = Place{Kind: "Service", Field: Annotations}
 	leaseAnnotations     = Place{Kind: "Lease", Field: Annotations}
 	volumeLabels         = Place{Kind: "PersistentVolume", Field: Labels}
@@ -44,6 +45,7 @@ var Table = []Section{
 		{"affinities", ofPod, "such a list, each item with a `weight` from -100 to 100", "placement"},
 		{"gpu-selector", ofPod, "a label selector for the GPUs of its client", "GPUs"},
 		{"sandbox-network", ofPod, "`none` leaves a sandbox only its loopback device", "untrusted code"},
+		{"separate-files", ofPod, "the volumes in which its writers have their own files, or `true`", "writers"},
 	}},
 	{Yours: true, VM: true, Rows: []Row{
 		{"image-checksum", ofPod, "the checksum of an image from a URL, such as `sha256:...`", "images"},
@@ -146,7 +148,7 @@ var Table = []Section{
 		{"refused", on(podAnnotations, podSelector), "why a new pod is refused", ""},
 		{"workload", on(podLabels), "on a placeholder pod of bursting, the ID of its workload", ""},
 		{"installation", on(podLabels), "on such a pod, the ID of the installation", ""},
-		{"vm", on(podLabels, claimLabels, Place{Kind: "Service", Field: Labels}), // kubectl expose copies it
+		{"vm", on(podLabels, claimLabels, serviceLabels), // kubectl expose copies it
 			"the name of its VM, for the command `vm`", ""},
 		{"vm-stopped", on(claimAnnotations), "how the command `vm` has stopped its VM", ""},
 		{"snapshot", on(claimLabels), "the name of its snapshot", ""},
@@ -178,7 +180,7 @@ var Table = []Section{
 			"in a record of netbridge, the first part of its name", ""},
 		{"imported-allocation", on(Place{Kind: "EndpointSlice", Field: Annotations}),
 			"the allocation that netbridge has imported", ""},
-		{"consul-import-made", on(Place{Kind: "Service", Field: Labels}),
+		{"consul-import-made", on(serviceLabels),
 			"`netbridge.nomad-kubelet.io`, which has made the Service", ""},
 		{"vm-address-assigned", on(volumeAnnotations), "the address that netbridge gives its VM", ""},
 		{"vm-address-refused", on(volumeAnnotations), "why netbridge gives it none", ""},

@@ -695,3 +695,11 @@ metadata:
   annotations: {allow-change.nomad-kubelet.io/b: "true", allow-changes.nomad-kubelet.io/c: "true"}
 #> metadata.labels[allow-change.@a] has no effect: move it to metadata.annotations
 #> metadata.annotations[allow-changes.@c] has no effect: did you mean allow-change.@ID?
+---
+# kubectl expose copies the labels of a pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: never
+  labels: {nomad-kubelet.io/run: never, nomad-kubelet.io/burst: allowed}
+spec: {ports: [{port: 80}]}
