@@ -193,7 +193,7 @@ func TestKernelEndsOnTime(t *testing.T) {
 // journalPod has an init container that notes its runs in a claim, and that prepares the kernel for the main container.
 func journalPod(name string, opts ...option) *corev1.Pod {
 	p := pod(name, "test -e /dev/shm/prepared || exit 9; printf c >>/data/$HOSTNAME; sync /data/$HOSTNAME; "+idle,
-		append([]option{ownKernel, mountClaim("data"), restart(corev1.RestartPolicyAlways)}, opts...)...)
+		append([]option{ownKernel, mountClaim("data"), separateFiles, restart(corev1.RestartPolicyAlways)}, opts...)...)
 	first := container("init", "printf i >>/data/$HOSTNAME; sync /data/$HOSTNAME; touch /dev/shm/prepared")
 	first.VolumeMounts = p.Spec.Containers[0].VolumeMounts
 	p.Spec.InitContainers = []corev1.Container{first}
