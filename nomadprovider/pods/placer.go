@@ -104,6 +104,8 @@ func (pl *placer) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 		return pl.withdraw(ctx, p, pass.Because("RoomChanged", "Other clients have room for the pod now"))
 	case p.ResizedUnplaced():
 		return pl.withdraw(ctx, p, pass.Because("Resized", "The pod has another size now"))
+	case p.NeedsEarlierLogDriver():
+		return pl.withdraw(ctx, p, pass.Because(pass.ReasonEarlierAgent, "A client has the agent of an earlier release"))
 	}
 	return nil
 }
