@@ -45,7 +45,7 @@ func newFleet(t *testing.T, program string) fleet {
 			allowDiaries(c)
 			c.Nomad.Address, c.VirtualNodes[0].HostAccess.HostPorts = address, true
 			if program != "" {
-				c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
+				dropNewerKeys(t, c)
 			} else {
 				storagelab.Allow(c)
 			}

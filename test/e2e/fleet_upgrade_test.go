@@ -39,6 +39,13 @@ func releaseIs(t *testing.T, commits ...string) bool {
 	return slices.Contains(commits, filepath.Base(filepath.Dir(filepath.Dir(releasedProgram(t)))))
 }
 
+// dropNewerKeys removes the keys that [releasedProgram] may lack.
+func dropNewerKeys(t *testing.T, c *config.Config) {
+	if c.WebhookAddress = ""; releaseIs(t, "4a4fb34") {
+		c.DiskPressure = config.DiskPressure{}
+	}
+}
+
 func needSuspendingRelease(t *testing.T) {
 	t.Helper()
 	if releaseIs(t, "4a4fb34") {
@@ -60,7 +67,7 @@ func newReleasedCluster(t *testing.T, changes ...func(*devcluster.Options)) rele
 		o.NoDocker, o.BinDir = false, programs+string(filepath.ListSeparator)+o.BinDir
 		o.Configure = func(c *config.Config) {
 			allowDiaries(c)
-			c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" // the first release lacks these keys
+			dropNewerKeys(t, c)
 		}
 		for _, change := range changes {
 			change(o)

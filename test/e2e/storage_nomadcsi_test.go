@@ -306,7 +306,7 @@ func TestNomadCSIUpgrade(t *testing.T) {
 	must(t, os.Symlink(current, program))
 	s := storage{fleet{newTestCluster(t, func(o *devcluster.Options) {
 		o.Clients, o.NoDocker, o.NomadKubelet = 2, false, program
-		o.Configure = func(c *config.Config) { c.DiskPressure, c.WebhookAddress = config.DiskPressure{}, "" } // newer keys
+		o.Configure = func(c *config.Config) { dropNewerKeys(t, c) }
 	})}}
 	s.replaceShared(t)
 	switchTo := func(version string) {

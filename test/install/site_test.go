@@ -97,6 +97,7 @@ func (s site) on(t *testing.T, profile emulation.Profile) *site {
 
 // start starts both clusters in the site's slot. Nothing of ours is installed there.
 func (s *site) start(t *testing.T, profile emulation.Profile, opts devcluster.Options) {
+	s.slot.KeepAboveReserve(t)
 	opts.Dir, opts.BinDir = s.slot.Dir(), s.root+"/"+*binDir+":"+s.root+"/bin"
 	opts.NotInstalled, opts.PodNetwork = true, true
 	opts.ServerHCL, opts.ClientHCL = "server { enabled = true }", "client { enabled = true }"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/base/filelock"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/loopdisk"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/need"
 )
 
@@ -201,5 +202,5 @@ func (s *Slot) clear(failed bool) error {
 		err = fmt.Errorf("stop the cluster of %s: %w", s.Name, err)
 	}
 	home := s.Home
-	return errors.Join(err, devcluster.RemoveAll(home), s.record(tenant{}))
+	return errors.Join(err, devcluster.RemoveAll(home), loopdisk.Disk(home).Remove(), s.record(tenant{}))
 }
