@@ -75,7 +75,7 @@ func TestFence(t *testing.T) {
 	l.Connect(l.Client, "10.1.0.2:80")
 
 	k := keeper{}
-	for _, damage := range []string{"delete table bridge", "flush table ip", "delete table ip"} {
+	for _, damage := range []string{"delete table bridge", "flush table ip", "delete table ip", "delete table inet"} {
 		l.Client.Must(k.repair)
 		l.Client.Run("nft " + damage + " " + tableName)
 		l.Client.Must(k.repair)
@@ -129,4 +129,29 @@ func TestEachNFTListsTheFence(t *testing.T) {
 	}
 	l.Enforce(`{policyTypes: [Ingress, Egress], ingress: [{from: [{ipBlock: {cidr: 10.2.0.0/20}}]}]}`, policytable.Confined)
 	nftlab.CheckListings(t, l.Client)
+}
+
+// A bridge hands the frames for a reserved group address to the client through the pod's port, past its hook prerouting.
+func TestFramesForTheBridgeItself(t *testing.T) {
+	l := clientlab.New(t)
+	pod := l.Pod(2)
+	l.Listen(l.Client, 80)
+	l.Client.Run("sysctl net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.veth2.rp_filter=0") // the default of the kernel
+	l.Client.Run("ip address add fe80::1/64 dev veth2 nodad")
+	pod.Run("ip address add fe80::2/64 dev eth0 nodad")
+	ways := map[string]clientlab.Way{"gateway": ways["gateway"], "uplink": ways["uplink"], "ipv6": withZone(pod)["ipv6"]}
+	sendTo := func(last string) {
+		for _, address := range []string{clientlab.Gateway, "fe80::1"} {
+			pod.Run("ip neighbour replace " + address + " lladdr 01:80:c2:00:00:" + last + " dev eth0")
+		}
+	}
+	sendTo("0e")
+	l.Expect(pod, ways, "gateway uplink ipv6")
+	if err := fencePod(t, l.Client, pod); err != nil {
+		t.Fatal(err)
+	}
+	for _, last := range []string{"00", "03", "0e", "0f"} {
+		sendTo(last)
+		l.Expect(pod, ways, "")
+	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/policytable"
 )
 
-// tableName is that of both tables.
+// tableName is that of all tables.
 const tableName = "nomad-kubelet-fence"
 
 // The tags of a packet. netbridge knows the second one.
@@ -46,12 +46,17 @@ func tables(nameServers []netip.Addr) []nft.Table {
 			hook("translated", policytable.ReleasePriority-5, toJudge), // has the endpoints of Services
 			hook("decided", policytable.ReleasePriority+5, nft.All(nft.Tagged(held), nft.Drop())),
 		}},
-		// br_netfilter calls the other table from the priority 0.
+		// br_netfilter calls the table of the family ip from the priority 0.
 		{Family: nftables.TableFamilyBridge, Name: tableName, Chains: []nft.Chain{
 			hook("arriving", *nftables.ChainPriorityRaw,
 				nft.All(nft.FromGroup(group), nft.Frames(unix.ETH_P_IP), nft.Tag(unjudged), nft.Accept()),
 				nft.All(nft.FromGroup(group), nft.Frames(unix.ETH_P_ARP), nft.Accept()),
 				nft.All(nft.FromGroup(group), nft.Drop())),
+		}},
+		// A frame for 01:80:c2:00:00:0e or the like passes no hook of the bridge. Its packet comes from the pod's port,
+		// and all others from the bridge.
+		{Family: nftables.TableFamilyINet, Name: tableName, Chains: []nft.Chain{
+			hook("arriving", *nftables.ChainPriorityRaw, nft.All(nft.FromGroup(group), nft.Drop())),
 		}},
 	}
 }
