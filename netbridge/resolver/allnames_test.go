@@ -3,6 +3,7 @@ package resolver
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -46,8 +47,9 @@ func TestAReachableClusterHasTheLastWord(t *testing.T) {
 }
 
 // search resolves a name as glibc and Go do in a pod: they go on after each failure.
-func (b *testbed) search(name string) string {
-	for _, domain := range []string{"shop.svc.cluster.local.", "svc.cluster.local.", "cluster.local.", ""} {
+func (b *testbed) search(name string, ownDomains ...string) string {
+	cluster := []string{"shop.svc.cluster.local.", "svc.cluster.local.", "cluster.local."}
+	for _, domain := range slices.Concat(cluster, ownDomains, []string{""}) {
 		if m := b.try(name+"."+domain, dns.TypeA, patiently); m != nil && len(m.Answer) > 0 {
 			return dns.Field(m.Answer[0], 1)
 		}
@@ -101,17 +103,21 @@ func TestSearchDoesNotPassAFailure(t *testing.T) {
 			{Name: "cluster", Domains: []string{"cluster.local."}, Servers: []string{b.cluster.address}, AllNames: allNames},
 			{Name: "upstream", Domains: []string{"."}, Servers: []string{b.others.address}},
 		})
-		expect := func(name, want string) {
+		expect := func(name, want string, ownDomains ...string) {
 			t.Helper()
-			if got := b.search(name); got != want {
+			if got := b.search(name, ownDomains...); got != want {
 				t.Errorf("with allNames %t, %s is %s, want %s", allNames, name, got, want)
 			}
 		}
 		b.try("api.dev.", dns.TypeA, patiently)
+		b.try("api.dev.corp.example.", dns.TypeA, patiently)
+		expect("api.known.example", "192.0.2.1")
 		expect("known.example", "192.0.2.1")
 		failing.Store(true)
 		b.advance(time.Minute)
 		expect("api.dev", "nothing")
+		expect("api.dev", "nothing", "corp.example.") // from dnsConfig.searches
+		expect("api.known.example", "192.0.2.1")
 		expect("new.example", "nothing")
 		expect("known.example", "192.0.2.1")
 		failing.Store(false)

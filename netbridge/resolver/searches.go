@@ -22,7 +22,8 @@ const (
 // searches knows which searches have got a failure in place of an answer.
 //
 // A pod asks for api.dev.svc.cluster.local before it asks for api.dev. After SERVFAIL, glibc and Go go on to the next
-// name, so the pod would take a public address for that of the Service. Therefore the last name must fail, too.
+// name, so the pod would take a public address for that of the Service. Therefore the last name must fail, too. So
+// must those with the pod's own search domains, which come after the cluster's.
 type searches struct {
 	seed maphash.Seed
 
@@ -36,6 +37,8 @@ type brokenSearches struct {
 	until map[uint64][searchDomains]time.Time
 	// overflow is until when the map is incomplete.
 	overflow time.Time
+	// cluster is the name of the zone in which the searches have failed.
+	cluster string
 }
 
 // The search domains of a pod.
@@ -43,6 +46,9 @@ const (
 	ofCluster = iota
 	ofServices
 	ofNamespace
+	// ofPod stands for those of dnsConfig, which can be any outside the cluster. Its time is set when a search that has
+	// missed a Service leaves the cluster's domains. Only then is it known which labels the pod has searched for.
+	ofPod
 	searchDomains
 )
 
@@ -87,6 +93,11 @@ func (s *searches) note(caller netip.Addr, q question, zone *Zone, failed bool, 
 		}
 		if until, known := b.until[key]; known || failed && len(b.until) < mostSearches {
 			until[domain] = end
+			if domain == ofCluster && (now.Before(until[ofServices]) || now.Before(until[ofNamespace])) {
+				until[ofPod], b.cluster = now.Add(searchPatience), zone.Name
+			} else if domain == ofCluster {
+				until[ofPod] = time.Time{}
+			}
 			b.until[key] = until
 		} else if failed {
 			b.overflow = end
@@ -101,6 +112,11 @@ func (s *searches) broken(caller netip.Addr, q question, zone *Zone, now time.Ti
 	b := s.byCaller[caller]
 	if b == nil {
 		return false
+	}
+	for i := range len(q.name) {
+		if q.name[i] == '.' && zone.Name != b.cluster && now.Before(b.until[s.hash(q.name[:i+1], q.qtype)][ofPod]) {
+			return true
+		}
 	}
 	until := b.until[s.hash(q.name, q.qtype)]
 	return slices.ContainsFunc(until[:], now.Before) || now.Before(b.overflow) && slices.Contains(zone.Domains, ".")
