@@ -11,6 +11,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
@@ -33,14 +34,19 @@ type workload struct {
 	Spec     struct {
 		Template    corev1.PodTemplateSpec
 		JobTemplate *batchv1.JobTemplateSpec
+		Replicas    *int32
 	}
 	Status struct {
-		Conditions []struct{ Type, Status string }
+		Conditions                      []struct{ Type, Status string }
+		CurrentRevision, UpdateRevision string
 	}
 }
 
 // staysConfined reports whether the workload's pods have their own kernel, or cannot start, without our chart.
 func (w *workload) staysConfined(own site.Name) bool {
+	if w.Status.CurrentRevision != w.Status.UpdateRevision {
+		return false // a StatefulSet can still create pods from an earlier template
+	}
 	spec := &w.Spec.Template.Spec
 	if w.Spec.JobTemplate != nil {
 		spec = &w.Spec.JobTemplate.Spec.Template.Spec
@@ -85,7 +91,7 @@ func checkSandboxes(ctx context.Context, kube kubernetes.Interface, own site.Nam
 
 func unconfinedWorkloads(ctx context.Context, kube kubernetes.Interface, namespace string, own site.Name) ([]string, error) {
 	var names []string
-	seen := map[string]bool{} // an owner comes before what it owns
+	confined := map[types.UID]bool{} // an owner comes before what it owns
 	for _, k := range workloadKinds {
 		data, err := kube.CoreV1().RESTClient().Get().SetHeader("Accept", "application/json").
 			AbsPath(path.Join(k.api, "namespaces", namespace, strings.ToLower(k.kind)+"s")).DoRaw(ctx)
@@ -98,10 +104,12 @@ func unconfinedWorkloads(ctx context.Context, kube kubernetes.Interface, namespa
 		}
 		for _, w := range list.Items {
 			name, owner := k.kind+" "+w.Metadata.Name, metav1.GetControllerOfNoCopy(&w.Metadata)
-			seen[string(w.Metadata.UID)] = true
+			confined[w.Metadata.UID] = w.staysConfined(own)
+			ownerConfined, ownerSeen := confined[ptr.Deref(owner, metav1.OwnerReference{}).UID]
 			switch {
-			case w.Metadata.DeletionTimestamp != nil, owner != nil && seen[string(owner.UID)], w.staysConfined(own):
-			case owner != nil: // such as the Sandbox of agent-sandbox
+			case w.Metadata.DeletionTimestamp != nil, w.staysConfined(own):
+			case ownerSeen && (!ownerConfined || ptr.Deref(w.Spec.Replicas, 1) == 0): // otherwise, from an earlier template
+			case owner != nil && !ownerSeen: // such as the Sandbox of agent-sandbox
 				names = append(names, owner.Kind+" "+owner.Name)
 			case k.kind != "Pod" && !w.isFinishedJob(): // nothing creates a single pod again
 				names = append(names, name)

@@ -1,10 +1,13 @@
 package install
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/kubetest"
@@ -56,4 +59,42 @@ func TestUninstallRefusesToFreeUntrustedWorkloads(t *testing.T) {
 			t.Errorf("%+v: got %s", c, got)
 		}
 	}
+
+	// An owner has got the class, but what it has made before still creates pods without it.
+	const class = "runtimeClassName: nomad-sandbox"
+	create("/api/v1/namespaces", "metadata: {name: changed, labels: {"+sandbox+"}}")
+	childOf := func(api, resource, spec string) string {
+		create(api+"/namespaces/changed/"+resource, "metadata: {name: w}\n"+spec)
+		var owner metav1.PartialObjectMetadata
+		data, err := kube.CoreV1().RESTClient().Get().AbsPath(api+"/namespaces/changed/"+resource+"/w").
+			SetHeader("Accept", "application/json").DoRaw(t.Context())
+		if err = cmp.Or(err, yaml.Unmarshal(data, &owner)); err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprintf("ownerReferences: [{apiVersion: %s, kind: %s, name: w, uid: %s, controller: true}]",
+			owner.APIVersion, owner.Kind, owner.UID)
+	}
+	refuses := func(want string) {
+		t.Helper()
+		_, got, _ := strings.Cut(fmt.Sprint(checkSandboxes(t.Context(), kube, "")), "namespace changed: ")
+		if got, _, _ = strings.Cut(got, "\n"); (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	ofDeployment := childOf(apps, "deployments", set(class))
+	create(apps+"/namespaces/changed/replicasets",
+		"metadata: {name: past, "+ofDeployment+"}\n"+strings.Replace(set(""), "{", "{replicas: 0, ", 1))
+	refuses("")
+	create(apps+"/namespaces/changed/replicasets", "metadata: {name: old, "+ofDeployment+"}\n"+set(""))
+	refuses("ReplicaSet old")
+	ofCronJob := childOf(batch, "cronjobs",
+		"spec: {schedule: '@daily', jobTemplate: {spec: {template: {spec: "+spec("restartPolicy: Never, "+class)+"}}}}")
+	create(batch+"/namespaces/changed/jobs", "metadata: {name: old, "+ofCronJob+"}\nspec: "+job)
+	refuses("Job old")
+	childOf(apps, "statefulsets", set(class))
+	if _, err := kube.AppsV1().StatefulSets("changed").Patch(t.Context(), "w", types.MergePatchType,
+		[]byte(`{"status": {"currentRevision": "a", "updateRevision": "b"}}`), metav1.PatchOptions{}, "status"); err != nil {
+		t.Fatal(err)
+	}
+	refuses("StatefulSet w")
 }
