@@ -91,7 +91,7 @@ func (pl *placer) countSeats(uids []types.UID) {
 	}
 }
 
-// withdrawIfRoom purges an unplaced job that avoids the wrong clients, or whose pod was resized. A job never
+// withdrawIfRoom purges an unplaced job that avoids the wrong clients, or whose pod has a new size or policy. A job never
 // changes, so the pod needs a new one. Nomad's event for the purge requeues the pod.
 func (pl *placer) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 	if p.Alloc != nil || p.Entry.Unplaced == "" {
@@ -100,6 +100,8 @@ func (pl *placer) withdrawIfRoom(ctx context.Context, p *pass.Pass) error {
 	pl.queue.waitForClients(p.Pod.UID)
 	_, outdated := pl.compare(p.Pod, p.Entry)
 	switch {
+	case p.Marks.LostPolicy != "": // the next job gets the refusal
+		return pl.withdraw(ctx, p, pass.Because(pass.ReasonPolicy, p.Marks.LostPolicy))
 	case outdated || pl.fleet.RoomAgain(p.Pod, p.Entry.Failure, &p.Profile):
 		return pl.withdraw(ctx, p, pass.Because("RoomChanged", "Other clients have room for the pod now"))
 	case p.ResizedUnplaced():

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 
@@ -56,16 +58,36 @@ func newPolicyGuard(c *Controller) *policyGuard {
 	return g
 }
 
-// node returns the settings of a pod's virtual node, or nil if its policies do not count there.
+// node returns the settings of a pod's virtual node, or nil.
 func (g *policyGuard) node(pod *corev1.Pod) *config.VirtualNode {
 	i := slices.IndexFunc(g.nodes, func(n config.VirtualNode) bool { return n.HasNode(pod.Spec.NodeName) })
 	if i < 0 {
 		return nil
 	}
-	if b := g.nodes[i].Burst; b != nil && b.IgnoreNetworkPolicies && pod.Labels[caches.BurstLabel] == caches.BurstAllowed {
-		return nil
-	}
 	return &g.nodes[i]
+}
+
+// labelledToIgnore reports whether a pod has the label of bursting, on a node whose bursts ignore policies.
+func labelledToIgnore(pod *corev1.Pod, n *config.VirtualNode) bool {
+	return n.Burst != nil && n.Burst.IgnoreNetworkPolicies && pod.Labels[caches.BurstLabel] == caches.BurstAllowed
+}
+
+// unenforced returns the policy that keeps a pod from its node, or nil. A pod's author can set the label of bursting, so
+// that counts only if the operator's selectors match, too.
+func unenforced(
+	ctx context.Context, view *cnipolicy.View, pod *corev1.Pod, n *config.VirtualNode, network translate.NetworkMode,
+) (*cnipolicy.Unenforced, error) {
+	matches := func(s *metav1.LabelSelector, set labels.Set) bool {
+		selector, err := metav1.LabelSelectorAsSelector(s)
+		return err == nil && selector.Matches(set)
+	}
+	found, err := view.Unenforced(ctx, pod, network)
+	if (found != nil || err != nil) && labelledToIgnore(pod, n) && matches(&n.Burst.PodSelector, pod.Labels) {
+		if ns, err := view.Namespace(ctx, pod.Namespace); err != nil || matches(n.Burst.NamespaceSelector, ns.Labels) {
+			return nil, err
+		}
+	}
+	return found, err
 }
 
 // admitPolicies returns false if the pod gets no job. It then says why.
@@ -80,7 +102,7 @@ func (sr *starter) admitPolicies(ctx context.Context, p *pass.Pass) (ready bool,
 			*t = time.Now()
 		}
 	})
-	found, err := g.forNew.Since(since).Unenforced(ctx, p.Pod, p.Profile.Network)
+	found, err := unenforced(ctx, g.forNew.Since(since), p.Pod, n, p.Profile.Network)
 	switch {
 	case err != nil:
 		fix := "repair their API"
@@ -111,7 +133,8 @@ func (g *policyGuard) run(ctx context.Context, failed func(error)) {
 }
 
 // sweep ends the pods that such a policy has come to select. A pod of an earlier release only gets an event, because its
-// policy may be older than the upgrade. No pod ends because of an error.
+// policy may be older than the upgrade. So does one that may have burst before the selectors changed. Neither is spared
+// while its job waits for a client. No pod ends because of an error.
 func (g *policyGuard) sweep(ctx context.Context) (failed error) {
 	view, warned := g.forRunning.Everywhere(), map[types.UID]string{}
 	for _, uid := range g.jobs.UIDs() {
@@ -121,22 +144,26 @@ func (g *policyGuard) sweep(ctx context.Context) (failed error) {
 			continue
 		}
 		admitted, message := g.observer.admitted(pod, entry.Job), ""
-		network, earlier := admitted.Network, admitted.Network == ""
-		if earlier {
+		n, network := g.node(pod), admitted.Network
+		waits := len(entry.Allocs) == 0 && pod.Status.Phase == corev1.PodPending
+		spared := !waits && (network == "" || labelledToIgnore(pod, n))
+		if network == "" && waits {
+			network = n.Network
+		} else if network == "" {
 			network = translate.NetworkNetbridge // package policywarn has the events for NetworkPolicies
 		}
-		found, err := view.Unenforced(ctx, admitted.Pod(pod), network)
+		found, err := unenforced(ctx, view, admitted.Pod(pod), n, network)
 		switch {
 		case err != nil:
 			failed, warned[uid] = err, g.warned[uid]
 			continue
-		case found != nil && earlier:
+		case found != nil && spared:
 			if warned[uid] = found.Policy; g.warned[uid] != found.Policy {
 				g.recorder.Event(pod, corev1.EventTypeWarning, "NetworkPolicyNotEnforced",
-					"The next pod will not start. "+found.Message(g.node(pod)))
+					"The next pod will not start. "+found.Message(n))
 			}
 		case found != nil:
-			message = found.Message(g.node(pod))
+			message = found.Message(n)
 		}
 		if g.marks.Get(uid).LostPolicy != message {
 			g.marks.Update(uid, func(m *pass.Marks) { m.LostPolicy = message })

@@ -8,11 +8,15 @@ import (
 	"sync/atomic"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/caches"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/cnipolicy"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
 
 // policyAPI gives the guard an API server with a policy of Calico for all pods. The result has the status of its list.
@@ -62,7 +66,8 @@ func TestLaterPolicyEndsOnlyPodsOfThisRelease(t *testing.T) {
 	}{{current, http.StatusOK, true}, {current, http.StatusBadGateway, false}, {dockerRecord, http.StatusOK, false}} {
 		r := newFixture(t)
 		r.policyAPI().Store(c.code)
-		pod, e := r.pod(nil), entry("running", tasks{"web": running(0, epoch)})
+		pod := r.pod(func(p *corev1.Pod) { p.Status.Phase = corev1.PodRunning })
+		e := entry("running", tasks{"web": running(0, epoch)})
 		e.Job.Admission = c.record
 		r.jobs.Registered(pod.UID, e.Job)
 		for range 2 {
@@ -77,5 +82,40 @@ func TestLaterPolicyEndsOnlyPodsOfThisRelease(t *testing.T) {
 			r.wantEvent("Warning NetworkPolicyNotEnforced The next pod will not start. GlobalNetworkPolicy deny-all")
 		}
 		r.wantNoEvent()
+	}
+}
+
+// Nomad would start such a job as soon as a client has room.
+func TestLaterPolicyWithdrawsAWaitingJob(t *testing.T) {
+	for _, record := range []string{`{"driver": "docker", "network": "bridge"}`, dockerRecord} {
+		r := newFixture(t)
+		r.policyAPI().Store(http.StatusOK)
+		pod, e := r.pod(nil), allocs.Entry{Job: podJob(), Unplaced: "no room"}
+		e.Job.Admission = record
+		r.jobs.Registered(pod.UID, e.Job)
+		r.must(0, r.starter.policies.sweep(t.Context()))
+		r.must(0, r.placer.withdrawIfRoom(t.Context(), r.newPass(pod, e, true)))
+		if !hasWithdrawal(r.read(pod)) {
+			t.Errorf("%s: the job stays", record)
+		}
+	}
+}
+
+// The author of a pod can set the label of bursting.
+func TestBurstLabelCountsOnlyWherePodsBurst(t *testing.T) {
+	all, others := metav1.LabelSelector{}, metav1.LabelSelector{MatchLabels: map[string]string{"bursts": "yes"}}
+	for name, c := range map[string]struct {
+		namespaces, pods metav1.LabelSelector
+		runs             bool
+	}{"selected": {all, all, true}, "other namespaces": {others, all, false}, "other pods": {all, others, false}} {
+		r := newFixture(t)
+		r.policyAPI().Store(http.StatusOK)
+		r.starter.policies.nodes[0].Burst = &config.Burst{
+			NamespaceSelector: &c.namespaces, PodSelector: c.pods, IgnoreNetworkPolicies: true,
+		}
+		pod := r.pod(func(p *corev1.Pod) { p.Labels = map[string]string{caches.BurstLabel: caches.BurstAllowed} })
+		if runs, _, err := r.starter.admitPolicies(t.Context(), r.unregistered(pod)); runs != c.runs || err != nil {
+			t.Errorf("%s: the pod runs: %t, with the error %v", name, runs, err)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -44,17 +45,7 @@ func (v *View) Unenforced(ctx context.Context, pod *corev1.Pod, network translat
 		return nil, nil // policies do not apply to the first, and the second has no traffic
 	}
 	// Most pods need no request for their namespace.
-	var namespace *corev1.Namespace
-	readNamespace := func() (*corev1.Namespace, error) {
-		if namespace == nil {
-			a := read[struct{}](ctx, v, "/api/v1/namespaces/"+pod.Namespace, nil)
-			if a.err != nil {
-				return nil, a.err
-			}
-			namespace = &corev1.Namespace{ObjectMeta: a.Metadata}
-		}
-		return namespace, nil
-	}
+	readNamespace := sync.OnceValues(func() (*corev1.Namespace, error) { return v.Namespace(ctx, pod.Namespace) })
 	name, err := v.find(ctx, pod, readNamespace)
 	found := Unenforced{Policy: name}
 	if name == "" && err == nil && network != translate.NetworkNetbridge {
@@ -73,6 +64,12 @@ func (v *View) Unenforced(ctx context.Context, pod *corev1.Pod, network translat
 		return nil, err
 	}
 	return &found, nil
+}
+
+// Namespace returns the metadata of a namespace.
+func (v *View) Namespace(ctx context.Context, name string) (*corev1.Namespace, error) {
+	a := read[struct{}](ctx, v, "/api/v1/namespaces/"+name, nil)
+	return &corev1.Namespace{ObjectMeta: a.Metadata}, a.err
 }
 
 func (v *View) findStandard(ctx context.Context, pod *corev1.Pod) (string, error) {
