@@ -46,7 +46,7 @@ const (
 	ofCluster = iota
 	ofServices
 	ofNamespace
-	// ofPod stands for those of dnsConfig, which can be any outside the cluster. Its time is set when a search that has
+	// ofPod represents those of dnsConfig, which can be any outside the cluster. Its time is set when a search that has
 	// missed a Service leaves the cluster's domains. Only then is it known which labels the pod has searched for.
 	ofPod
 	searchDomains
