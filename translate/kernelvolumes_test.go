@@ -212,3 +212,28 @@ func TestKernelVolumesGrowLinearly(t *testing.T) {
 		}
 	}
 }
+
+// Nobody writes to a volume that its access mode or its PersistentVolume makes read-only, whatever the mounts say.
+func TestReadOnlyStorageHasNoWriters(t *testing.T) {
+	for name, protect := range map[string]func(*Claim){
+		"ReadOnlyMany": func(c *Claim) { c.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany} },
+		"csi.readOnly": func(c *Claim) { c.Volume.CSI.ReadOnly = true },
+		"not yet bound": func(c *Claim) {
+			*c = Claim{Pending: "PVC is not bound", AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}}
+		},
+	} {
+		for _, mounts := range []string{"{data}; {again}", "{data, subPath: a}; {data, subPath: a/b}", "{data}; debug{data}"} {
+			for _, vm := range []bool{false, true} {
+				pod, in := writersPod(t, vm, strings.Split(mounts, "; ")...)
+				claim := in.Claims["data"]
+				if protect(&claim); claim.Volume == nil && len(pod.Spec.EphemeralContainers) > 0 {
+					continue
+				}
+				in.Claims["data"] = claim
+				if err := judgeWriters(t, pod, in); err != nil && strings.Contains(err.Error(), "no locks") {
+					t.Errorf("%s, %s, VM %t: %v", name, mounts, vm, err)
+				}
+			}
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 )
 
 // Two containers that have one file in separate file systems both get its lock, and no call fails. For an append, gVisor
@@ -67,7 +68,7 @@ func (b *builder) checkWriters() {
 	for i := range b.pod.Spec.Volumes {
 		v := &b.pod.Spec.Volumes[i]
 		parts, field := b.kernel.parts[v.Name], "spec.volumes["+v.Name+"]"
-		if parts.name != v.Name || separate[parts] {
+		if parts.name != v.Name || separate[parts] || b.readOnlyStorage(v) {
 			continue
 		}
 		reject := func(problem, fix string) {
@@ -93,6 +94,12 @@ func (b *builder) checkWriters() {
 				"without subPathExpr and fileKeyRef", b.kernelKind())
 		}
 	}
+}
+
+// readOnlyStorage reports whether the access modes of a claim, or its PersistentVolume, let no mount write.
+func (b *builder) readOnlyStorage(v *corev1.Volume) bool {
+	c := b.in.Claims[ClaimName(b.pod, v)]
+	return claimvolume.Of(new(firstSet(c.Volume)), c.AccessModes...).ReadOnly
 }
 
 // written reports whether a container can write to some part.
@@ -141,7 +148,7 @@ func (b *builder) checkDebugWriter(c *container) {
 	for _, m := range c.VolumeMounts {
 		parts, v := plan.parts[m.Name], firstSet(b.volumes[m.Name]).Volume
 		share, shared := b.share(&m)
-		if v == nil || !b.takesWrites(v) || share.Held || share.Whole || separate[parts] {
+		if v == nil || !b.takesWrites(v) || share.Held || share.Whole || separate[parts] || b.readOnlyStorage(v) {
 			continue
 		}
 		apart := func(of audience) bool {
