@@ -17,13 +17,14 @@ const jsonDriver = "json-file"
 func logging(own any, node *NodeProfile) (setting any, local bool) {
 	options := map[string]any{"max-file": "2", "max-size": "25m"} // a kubelet's 50 MB in all
 	sizes, onlySizes := logSizes(own)
+	maps.Copy(options, sizes)
 	if agentversion.Version(cmp.Or(node.Agent, node.NewestAgent)).Lacks(agentversion.LocalLogs) || !onlySizes {
-		if own != nil {
+		if fields, _ := block(own); own != nil && fields["type"] != dockerlog.Driver && fields["driver"] != dockerlog.Driver {
 			return own, false
 		}
+		delete(options, "compress")
 		return []map[string]any{{"type": jsonDriver, "config": []map[string]any{options}}}, false
 	}
-	maps.Copy(options, sizes)
 	options["compress"] = "false" // nothing here could read the older file
 	return []map[string]any{{"type": dockerlog.Driver, "config": []map[string]any{options}}}, true
 }

@@ -27,6 +27,9 @@ func TestLogging(t *testing.T) {
 		"sizes in lists":           {agentversion.Current, "[{type: local, config: [{max-size: 1m, compress: true}]}]", sized},
 		"sizes, an earlier agent":  {agentversion.LocalLogs - 1, own, own},
 		"what only json-file does": {agentversion.Current, labels, labels},
+		"local, an earlier agent":  {agentversion.LocalLogs - 1, "{type: local}", earlier},
+		"local with labels": {agentversion.Current, "{driver: local, config: {labels: team, compress: true}}",
+			`[{"config":[{"labels":"team","max-file":"2","max-size":"25m"}],"type":"json-file"}]`},
 	} {
 		var setting any
 		if err := yaml.Unmarshal([]byte(c.own), &setting); err != nil {
