@@ -31,6 +31,11 @@ func (s *session) tryPod(ctx context.Context, set *appsv1.StatefulSet, t corev1.
 		GenerateName: set.Name + "-", Annotations: t.Annotations, Labels: map[string]string{labelVM: "check"},
 	}}
 	maps.Copy(pod.Labels, t.Labels)
+	if set.UID != "" { // the pods of a workload that exists may have void names
+		pod.OwnerReferences = []metav1.OwnerReference{
+			{APIVersion: "apps/v1", Kind: "StatefulSet", Name: set.Name, UID: set.UID, Controller: new(true)},
+		}
+	}
 	for _, claim := range set.Spec.VolumeClaimTemplates {
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: claim.Name, VolumeSource: corev1.VolumeSource{
 			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim.Name + "-" + set.Name + "-0"},
