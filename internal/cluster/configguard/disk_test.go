@@ -14,15 +14,36 @@ import (
 
 // An upgrade keeps the smaller reserve of an earlier release for as long as the kubelet's would evict a running pod.
 func TestUpgradeEvictsNoPodForTheReserve(t *testing.T) {
-	const size = 1000 << 30
-	s, disk := newScene(t), &api.HostDiskStats{Size: size, Available: size / 20}
+	roomy := func(at string) *api.HostDiskStats {
+		return &api.HostDiskStats{Mountpoint: at, Size: diskSize, Available: diskSize / 2}
+	}
+	t.Run("one disk", func(t *testing.T) {
+		disk := roomy("/")
+		testUpgradeWithFullDisk(t, disk, api.HostStats{AllocDirStats: disk})
+	})
+	for at, other := range map[string]string{"/var/lib/docker": "/", "/var/lib/containerd": "/", "/": "/var/lib/dock"} {
+		t.Run("images on "+at, func(t *testing.T) {
+			disk, unrelated := roomy(at), &api.HostDiskStats{Mountpoint: "/backup", Size: diskSize, Available: diskSize / 20}
+			testUpgradeWithFullDisk(t, disk, api.HostStats{
+				AllocDirStats: roomy(""), DiskStats: []*api.HostDiskStats{unrelated, disk, roomy(other)},
+			})
+		})
+	}
+}
+
+const diskSize = 1000 << 30
+
+func testUpgradeWithFullDisk(t *testing.T, disk *api.HostDiskStats, stats api.HostStats) {
+	const size = diskSize
+	s := newScene(t)
+	disk.Available = size / 20
 	s.nomad = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]any{
 			"/v1/nodes": []api.NodeListStub{{ID: "client", NodePool: "default", Status: api.NodeStatusReady}},
 			"/v1/allocations": []api.AllocationListStub{
 				{ID: "alloc", NodeID: "client", Namespace: "kubernetes", JobID: translate.JobID("ours", podUID)},
 			},
-			"/v1/client/stats": api.HostStats{AllocDirStats: disk},
+			"/v1/client/stats": stats,
 		}[r.URL.Path])
 	}))
 	defer s.nomad.Close()

@@ -129,8 +129,8 @@ func (w *workloads) isOtherNomad(ctx context.Context, next config.Nomad) bool {
 	return placed
 }
 
-// newlyFull returns the clients whose disk for allocations has pressure only with the next thresholds. Nomad reports
-// inodes as a share, so their number is estimated from the default of mkfs.ext4. The disk may have Docker's data, too.
+// newlyFull returns the clients on which one of the [podDisks] has pressure only with the next thresholds. Nomad reports
+// inodes as a share, so their number is estimated from the default of mkfs.ext4. Each disk may have Docker's data.
 func (w *workloads) newlyFull(ctx context.Context, was, next config.DiskPressure) map[string]bool {
 	const bytesPerInode = 16 << 10
 	ctx, cancel := context.WithTimeout(ctx, nomadTimeout)
@@ -148,18 +148,34 @@ func (w *workloads) newlyFull(ctx context.Context, was, next config.DiskPressure
 			if err != nil || stats.AllocDirStats == nil {
 				return err
 			}
-			disk := stats.AllocDirStats
-			inodes := int64(disk.Size) / bytesPerInode
-			pressed := func(d config.DiskPressure) bool {
+			pressed := func(disk *api.HostDiskStats, d config.DiskPressure) bool {
+				inodes := int64(disk.Size) / bytesPerInode
 				return int64(disk.Available) < d.BytesWithImages(int64(disk.Size)) ||
 					float64(inodes)*(1-disk.InodesUsedPercent/100) < float64(d.Inodes(inodes))
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			full[id] = pressed(next) && !pressed(was)
+			full[id] = slices.ContainsFunc(podDisks(stats), func(disk *api.HostDiskStats) bool {
+				return pressed(disk, next) && !pressed(disk, was)
+			})
 			return nil
 		})
 	}
 	_ = g.Wait() // a client that does not answer is not judged
 	return full
+}
+
+// podDisks returns the disk of the allocations, and those with the default directories of Docker and containerd. Nomad
+// does not report where these really are.
+func podDisks(stats *api.HostStats) []*api.HostDiskStats {
+	disks := []*api.HostDiskStats{stats.AllocDirStats}
+	for _, dir := range []string{"/var/lib/docker", "/var/lib/containerd"} {
+		for _, mount := range []string{dir, "/var/lib", "/var", "/"} {
+			if i := slices.IndexFunc(stats.DiskStats, func(d *api.HostDiskStats) bool { return d.Mountpoint == mount }); i >= 0 {
+				disks = append(disks, stats.DiskStats[i])
+				break
+			}
+		}
+	}
+	return disks
 }
