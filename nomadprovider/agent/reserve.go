@@ -15,5 +15,5 @@ func (a *Agent) serveReserve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.runs.Volumes.Reserve.Set(reserve)
-	volumestore.SetReserve(reserve.Bytes)
+	volumestore.SetReserve(a.Allocations, reserve.Bytes)
 }

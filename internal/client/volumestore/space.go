@@ -10,16 +10,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskReserve is the threshold of disk pressure in bytes, or 0 while that is unknown.
-var diskReserve atomic.Int64
+// diskReserve is the threshold of disk pressure on the file system of a directory.
+type diskReserve struct {
+	dir   string
+	bytes int64
+}
 
-// SetReserve tells the stores of this process below how many available bytes the client has disk pressure.
-func SetReserve(bytes int64) { diskReserve.Store(bytes) }
+// reserve is nil while the threshold is unknown.
+var reserve atomic.Pointer[diskReserve]
 
-// keepFree returns how much of a disk sized volumes leave free. It is above the threshold for evictions.
-func keepFree(total int64) int64 {
-	reserve := diskReserve.Load()
-	return max(min(total/100*15, 8<<30), reserve+reserve/8)
+// SetReserve tells the stores of this process below how many available bytes in dir the client has disk pressure.
+func SetReserve(dir string, bytes int64) { reserve.Store(&diskReserve{dir, bytes}) }
+
+// keepFree returns how much of the disk of a file sized volumes leave free. It is above the threshold for evictions. A
+// disk that has only the volumes has no such threshold.
+func keepFree(file string, total int64) int64 {
+	least := min(total/100*15, 8<<30)
+	var own, watched unix.Stat_t
+	r := reserve.Load()
+	if r == nil || unix.Stat(file, &own) == nil && unix.Stat(r.dir, &watched) == nil && own.Dev != watched.Dev {
+		return least
+	}
+	return max(least, r.bytes+r.bytes/8)
 }
 
 // reserving keeps two volumes from counting on the same free space.
@@ -38,7 +50,7 @@ func (d lockedDisk) extend(size int64) error {
 	if err := unix.Statfs(d.image(), &st); err != nil {
 		return os.NewSyscallError("statfs", err)
 	}
-	free, keep := int64(st.Bavail)*int64(st.Bsize), keepFree(int64(st.Blocks)*int64(st.Bsize))
+	free, keep := int64(st.Bavail)*int64(st.Bsize), keepFree(d.image(), int64(st.Blocks)*int64(st.Bsize))
 	if size-old > free-keep {
 		return fmt.Errorf("%w: the volume needs %d MiB, and %d of the free %d MiB must stay free",
 			ErrNoSpace, (size-old)>>20, min(keep, free)>>20, free>>20)
