@@ -3,7 +3,8 @@
 // To reach the agent, nomad-kubelet runs "nomad-kubelet-agent pipe" through Nomad's exec API. That command connects
 // its standard input and output to the socket of the running agent. In the same way, doctor runs
 // "nomad-kubelet-agent check", which prints the problems of the machine as JSON, and
-// "nomad-kubelet-agent volumes", which lists its local volumes. The runtime runs
+// "nomad-kubelet-agent volumes", which lists its local volumes. uninstall runs
+// "nomad-kubelet-agent release-logs". The runtime runs
 // "nomad-kubelet-agent keep" for each pod with its own kernel, and "nomad-kubelet-agent connect-sandbox" for each
 // container in the sandbox of an earlier release.
 package main
@@ -23,6 +24,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/client/memcgroup"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/gvisor"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/hostcheck/live"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/keptlogs"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/volumeapi"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/agentapi"
@@ -55,6 +57,8 @@ func run(args []string) error {
 		return live.Check(context.Background(), os.Stdout)
 	case len(args) == 1 && args[0] == volumeapi.ListCommand:
 		return agent.ListVolumes(os.Stdout)
+	case len(args) == 2 && args[0] == keptlogs.ReleaseCommand:
+		return agent.ReleaseLogs(args[1])
 	case len(args) == 2 && args[0] == keeperapi.Command: // the allocation is for the reader of ps
 		return keeper.Run()
 	case len(args) == 2 && args[0] == gpuhold.Command:

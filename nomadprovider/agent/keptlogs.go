@@ -3,7 +3,10 @@ package agent
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
+	"os"
+	"path/filepath"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -28,6 +31,15 @@ func serveKeptLogs(logs podlogs.Dir, allocations string) http.HandlerFunc {
 		}
 		_ = json.NewEncoder(w).Encode(answer) // fails if the client has disconnected
 	}
+}
+
+// ReleaseLogs deletes the logs that this client keeps for the pods of a cluster. It must run in the agent's task.
+func ReleaseLogs(cluster string) error {
+	own := os.Getenv("NOMAD_ALLOC_DIR")
+	if own == "" {
+		return errors.New("NOMAD_ALLOC_DIR is not set: use nomad-kubelet uninstall")
+	}
+	return podlogs.System.ReleaseCluster(filepath.Dir(filepath.Dir(own)), cluster)
 }
 
 // logCopies writes the copies of logs that log agents read.

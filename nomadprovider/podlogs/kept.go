@@ -158,6 +158,20 @@ func (d Dir) release(allocations string, pods []types.UID) (map[types.UID][]stri
 	return left, nil
 }
 
+// ReleaseCluster removes the marks of a cluster that has no leader any more. Its logs then go with their allocations.
+func (d Dir) ReleaseCluster(allocations, cluster string) error {
+	marks := marksDir(allocations)
+	pods, err := readMarks(marks, cluster)
+	for _, pod := range pods {
+		mark, markErr := markOf(marks, pod.UID)
+		if markErr == nil {
+			markErr = os.RemoveAll(mark)
+		}
+		err = errors.Join(err, markErr)
+	}
+	return errors.Join(err, d.Clean())
+}
+
 // Clean deletes the logs whose allocation Nomad has removed, unless the leader keeps them for their pod. It also deletes
 // dangling symbolic links.
 func (d Dir) Clean() error { return d.clean(container.unwanted) }

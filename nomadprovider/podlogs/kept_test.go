@@ -58,6 +58,20 @@ func TestLogsGoWithTheirPod(t *testing.T) {
 	}
 }
 
+func TestReleaseCluster(t *testing.T) {
+	e := newEngine(t)
+	allocations := filepath.Dir(e.from.Allocation)
+	e.ask(keptlogs.Request{Keep: []keptlogs.Pod{webPod, {Cluster: "other", UID: "1"}}})
+	e.end("a", e.start("a", "words"))
+	e.must(errors.Join(os.Remove(e.from.Allocation), e.dir.ReleaseCluster(allocations, "other")))
+	e.find(false, "words", "")
+	e.must(e.dir.ReleaseCluster(allocations, "c"))
+	e.wantNothing()
+	if left, err := os.ReadDir(marksDir(allocations)); err != nil || len(left) > 0 {
+		t.Errorf("the marks %v are left (error: %v)", left, err)
+	}
+}
+
 func TestReclaim(t *testing.T) {
 	e := newEngine(t)
 	e.ask(keptlogs.Request{Keep: []keptlogs.Pod{webPod}})

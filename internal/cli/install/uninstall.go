@@ -252,6 +252,9 @@ func (c *Clusters) planJobRemoval(ctx context.Context, p *Plan, cluster string, 
 			return cmp.Or(err, late.Run(io.Discard, true))
 		})
 	}
+	if rest.hasAgent && len(*p) > 0 {
+		p.add("delete the logs of the pods on the clients", "", func() error { return c.releaseLogs(ctx, cluster) })
+	}
 	if rest.otherPods || slices.ContainsFunc(policies, func(p *api.ACLPolicyListStub) bool {
 		return p.Description == description && p.Name != c.aclName()
 	}) {

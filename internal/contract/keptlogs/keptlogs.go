@@ -6,6 +6,10 @@ import "k8s.io/apimachinery/pkg/types"
 // Path takes a POST of a [Request], and returns an [Answer].
 const Path = "/logs/kept"
 
+// ReleaseCommand and the ID of a cluster are the arguments with which the agent's program stops keeping that cluster's
+// logs. uninstall runs it when no leader is left.
+const ReleaseCommand = "release-logs"
+
 // Pod is a pod whose logs a client keeps. The agent stores it in this form.
 type Pod struct {
 	// Cluster is the ID of the pod's Kubernetes cluster. Several can share a client.
