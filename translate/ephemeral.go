@@ -80,7 +80,7 @@ func EphemeralJob(pod *corev1.Pod, name string, alloc *api.Allocation, in Inputs
 	b.checkVerbatim(c)
 	if b.ownKernel() {
 		b.checkSandboxed(c, new(firstSet(pod.Spec.SecurityContext)))
-		b.checkDebugWriter(c)
+		kernelWriters{b}.checkDebugWriter(c)
 	}
 	b.joinNamespaces(c, ec.TargetContainerName, alloc.ID)
 	if mountsHostPath {

@@ -14,10 +14,13 @@ import (
 // reads the size of the client's file, and then writes there. A VM has a copy of a mapped page for each file system. So
 // two such writers are rejected. Package reservation keeps the writers of other pods away.
 
+// kernelWriters checks who writes to the volumes of a pod with its own kernel.
+type kernelWriters struct{ *builder }
+
 const separateFilesField = "metadata.annotations[" + annotations.SeparateFiles + "]"
 
 // checkSeparateFiles rejects a value of the annotation that would have no effect.
-func (b *builder) checkSeparateFiles() {
+func (b kernelWriters) checkSeparateFiles() {
 	named := annotations.SeparateVolumes(b.pod.Annotations)
 	if len(named) > 0 && b.runtime.Driver == DriverQemu {
 		b.reject(separateFilesField, "a VM is always the only writer of its claims: remove it")
@@ -37,7 +40,7 @@ func (b *builder) checkSeparateFiles() {
 }
 
 // separateParts returns the volumes whose writers have their own files.
-func (b *builder) separateParts() map[*volumeParts]bool {
+func (b kernelWriters) separateParts() map[*volumeParts]bool {
 	plan, named, found := b.kernelPlan(), annotations.Separate(b.pod.Annotations), map[*volumeParts]bool{}
 	for name, parts := range plan.parts {
 		found[parts] = found[parts] || named(name)
@@ -63,7 +66,7 @@ func writersOnClient(p *volumePart) []*container {
 }
 
 // checkWriters rejects the volumes of a pod with its own kernel whose writers would share no locks.
-func (b *builder) checkWriters() {
+func (b kernelWriters) checkWriters() {
 	separate := b.separateParts()
 	for i := range b.pod.Spec.Volumes {
 		v := &b.pod.Spec.Volumes[i]
@@ -97,7 +100,7 @@ func (b *builder) checkWriters() {
 }
 
 // readOnlyStorage reports whether the access modes of a claim, or its PersistentVolume, let no mount write.
-func (b *builder) readOnlyStorage(v *corev1.Volume) bool {
+func (b kernelWriters) readOnlyStorage(v *corev1.Volume) bool {
 	c := b.in.Claims[ClaimName(b.pod, v)]
 	return claimvolume.Of(new(firstSet(c.Volume)), c.AccessModes...).ReadOnly
 }
@@ -114,7 +117,7 @@ func (v *volumeParts) written() bool {
 
 // meetApart reports whether two containers can have one file of a volume at the same time, in separate file systems. In
 // gVisor, each mount of the client's files is one. In a VM, each subPath is one, and each mount with a subPathExpr.
-func (b *builder) meetApart(v *corev1.Volume, of audience) bool {
+func (b kernelWriters) meetApart(v *corev1.Volume, of audience) bool {
 	if !b.takesWrites(v) || b.exportsWhole(v.Name) {
 		return false
 	}
@@ -129,9 +132,9 @@ func (b *builder) meetApart(v *corev1.Volume, of audience) bool {
 	return found
 }
 
-// checkDebugWriter is [builder.checkWriters] for an ephemeral container. It can run beside each container that has not
+// checkDebugWriter is [kernelWriters.checkWriters] for an ephemeral container. It can run beside each container that has not
 // ended for good, and Kubernetes allows it no subPath.
-func (b *builder) checkDebugWriter(c *container) {
+func (b kernelWriters) checkDebugWriter(c *container) {
 	separate, ended := b.separateParts(), b.endedContainers()
 	plan, readOnly := b.kernelPlan(), readOnlyVolumes(b.pod)
 	debugged := map[*volumeParts]bool{} // in a VM, the ephemeral containers that write have one file system
@@ -174,7 +177,7 @@ func (b *builder) checkDebugWriter(c *container) {
 }
 
 // endedContainers returns the init containers and ephemeral containers that do not run again in this kernel.
-func (b *builder) endedContainers() map[string]bool {
+func (b kernelWriters) endedContainers() map[string]bool {
 	ended := map[string]bool{}
 	for _, s := range b.pod.Status.EphemeralContainerStatuses {
 		ended[s.Name] = s.State.Terminated != nil

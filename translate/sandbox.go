@@ -43,10 +43,11 @@ func (b *builder) checkSandbox() {
 			b.reject(field, "%q is invalid: use none, or remove the annotation", value)
 		}
 	}
-	if b.checkSeparateFiles(); !b.ownKernel() {
+	writers := kernelWriters{b}
+	if writers.checkSeparateFiles(); !b.ownKernel() {
 		return
 	}
-	b.checkWriters()
+	writers.checkWriters()
 	spec := &b.pod.Spec
 	if b.in.Node.Network == NetworkHost {
 		b.reject("spec.runtimeClassName", "%s requires its own address, but pods of virtual node %s use the "+

@@ -99,7 +99,7 @@ type Agent struct {
 	// clusterDNS has the fabric's name servers, for the enforcement of NetworkPolicies.
 	clusterDNS atomic.Pointer[[]netip.Addr]
 	// overlayAddress is that of this machine, for the enforcer.
-	overlayAddress atomic.Pointer[netip.Addr]
+	overlayAddress publishedAddress
 	// vmAddresses has the result of localVMs.
 	vmAddresses atomic.Pointer[map[string]netip.Addr]
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync/atomic"
 
 	"k8s.io/utils/ptr"
 
@@ -20,13 +21,13 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		a.readiness.setPolicies(false)
 		return nil
 	}
-	a.publishOverlayAddress()
+	a.overlayAddress.publish(a.state.Own.Host, a.policiesChanged)
 	e := &policy.Enforcer{
 		Kube: a.Kube, Nomad: a.Nomad, Store: a.store, Bridge: a.Config.CNI.Bridge, VMs: a.localVMs,
 		Changed: a.policiesChanged, Log: a.Log.Named("policies"), NameServer: a.Config.DNS.Address,
 		ClusterDNS: func() []netip.Addr { return ptr.Deref(a.clusterDNS.Load(), nil) },
 		Probe:      a.nameServer.firewall.address,
-		Host:       func() netip.Addr { return ptr.Deref(a.overlayAddress.Load(), netip.Addr{}) },
+		Host:       a.overlayAddress.get,
 	}
 	e.Report = a.reportPolicies
 	go func() {
@@ -35,13 +36,6 @@ func (a *Agent) startPolicies(ctx context.Context) error {
 		}
 	}()
 	return nftwatch.Tables(ctx, e.Log, func(what string) { notify(e.Changed, what) }, policyrules.Table)
-}
-
-// publishOverlayAddress passes a new address on to the enforcer.
-func (a *Agent) publishOverlayAddress() {
-	if was := a.overlayAddress.Swap(new(a.state.Own.Host)); was != nil && *was != a.state.Own.Host {
-		notify(a.policiesChanged, "the overlay address has changed")
-	}
 }
 
 // reportPolicies takes a result of the enforcer.
@@ -61,9 +55,20 @@ func (a *Agent) reconcilePolicies() error {
 	if !a.Config.NetworkPolicies {
 		return policyrules.Remove()
 	}
-	a.publishOverlayAddress()
+	a.overlayAddress.publish(a.state.Own.Host, a.policiesChanged)
 	if err := a.policyErr.Load(); err != nil {
 		return *err
 	}
 	return errors.New("waiting for the API server")
+}
+
+// publishedAddress passes an address on to the enforcer, which has its own goroutine.
+type publishedAddress struct{ now atomic.Pointer[netip.Addr] }
+
+func (p *publishedAddress) get() netip.Addr { return ptr.Deref(p.now.Load(), netip.Addr{}) }
+
+func (p *publishedAddress) publish(address netip.Addr, changed chan string) {
+	if was := p.now.Swap(&address); was != nil && *was != address {
+		notify(changed, "the overlay address has changed")
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cluster/nodelabels"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/agentversion"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -35,6 +36,7 @@ func TestUntrustedPodsAreFenced(t *testing.T) {
 			n := &in.Node
 			n.Runtimes, n.SandboxAcceptsVMs, n.SandboxAcceptsVMPods = map[string]translate.Runtime{class(pod): runtime}, true, true
 			n.Network, n.PoliciesExemptClient, n.ClusterDNS = c.network, c.exempt, []string{fenced}
+			n.Agent = agentversion.Fence - 1 // otherwise, the log driver needs the same agent
 			result, err := Admit(pod, in)
 			if c.want == "rejected" && strings.Contains(fmt.Sprint(err), "policiesExemptClient") {
 				continue
