@@ -21,7 +21,7 @@ import (
 const (
 	noBurst  = "pods do not burst"
 	noHome   = "burst pods do not move back"
-	noPolicy = "pods burst although a policy of Cilium or Calico selects them"
+	noPolicy = "if the cluster has this kind of policy, pods do not burst"
 )
 
 // burstPermissions are the rules of deploy/kubernetes/burst/burst.yaml.
@@ -34,6 +34,9 @@ var burstPermissions = []permission{
 	{group: "crd.projectcalico.org", resource: "globalnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
 	{group: "projectcalico.org", resource: "networkpolicies", verbs: []string{"list"}, breaks: noPolicy},
 	{group: "projectcalico.org", resource: "globalnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "policy.networking.k8s.io", resource: "adminnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "policy.networking.k8s.io", resource: "baselineadminnetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
+	{group: "policy.networking.k8s.io", resource: "clusternetworkpolicies", verbs: []string{"list"}, breaks: noPolicy},
 	{group: "apps", resource: "replicasets", verbs: []string{"get"}, breaks: noHome},
 	{group: "apps", resource: "statefulsets", verbs: []string{"get"}, breaks: noHome},
 	{resource: "pods", namespace: burst.PlaceholderNamespace, verbs: []string{"create", "delete"}, breaks: noHome,

@@ -19,7 +19,7 @@ func webhookPermissions() []permission {
 	}
 	for _, p := range burstPermissions {
 		if p.breaks == noPolicy {
-			p.breaks = "with Cilium or Calico, " + noLabel
+			p.breaks = "if the cluster has this kind of policy, no new pod starts"
 			list = append(list, p)
 		}
 	}
