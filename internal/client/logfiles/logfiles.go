@@ -172,7 +172,7 @@ func linkPair(engine, name string) error {
 		if err := hardLink(engine, name); err != nil {
 			return err
 		}
-		_ = hardLink(engine+OlderExt, name+OlderExt)
+		_ = hardLink(engine+OlderExt, name+OlderExt) // most logs were never rotated
 		if removed := !exists(engine) && !exists(engine+OlderExt); removed || sameFile(engine, name) {
 			return nil
 		}
