@@ -67,10 +67,20 @@ func (r *thoroughRun) finish(t *testing.T, code int) map[string]report.Check {
 	if got := r.ProcessState.ExitCode(); got != code {
 		t.Errorf("got exit code %d, want %d", got, code)
 	}
+	// On a busy machine, such a pod would keep the namespace for half of its grace period.
+	pods, err := kube.CoreV1().Pods(r.namespace).List(t.Context(), metav1.ListOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range pods.Items {
+		if grace := *p.Spec.TerminationGracePeriodSeconds; grace > 60 {
+			t.Errorf("the command has left the pod %s, with a grace period of %d s", p.Name, grace)
+		}
+	}
 	eventually(t, 90*time.Second, "the namespace is deleted", func() error {
-		_, err := kube.CoreV1().Namespaces().Get(t.Context(), r.namespace, metav1.GetOptions{})
+		ns, err := kube.CoreV1().Namespaces().Get(t.Context(), r.namespace, metav1.GetOptions{})
 		if !apierrors.IsNotFound(err) {
-			return fmt.Errorf("it still exists (error: %v)", err)
+			return fmt.Errorf("it still exists: %+v (error: %v)", ns.Status, err)
 		}
 		return nil
 	})

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/cache"
@@ -30,6 +32,9 @@ type probePod struct {
 // sharedDir is where all containers of a probe's pod have the same emptyDir volume.
 const sharedDir = "/shared"
 
+// shortGrace is the grace period of the pods whose probe does not test it.
+const shortGrace int64 = 1
+
 // container returns a container that runs a shell script in [sharedDir]. If the script fails, its output appears in the
 // pod's status.
 func (p *probePod) container(name, script string) corev1.Container {
@@ -47,7 +52,7 @@ func (p *probePod) create(ctx context.Context, spec corev1.PodSpec) error {
 		{Name: "shared", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}},
 	}
 	if spec.TerminationGracePeriodSeconds == nil {
-		spec.TerminationGracePeriodSeconds = new(int64(1))
+		spec.TerminationGracePeriodSeconds = new(shortGrace)
 	}
 	for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 		for i := range list { // with the default reservation, the probes would not fit on a small client
@@ -73,6 +78,18 @@ func (p *probePod) create(ctx context.Context, spec corev1.PodSpec) error {
 	}
 	p.changes = w.ResultChan()
 	return nil
+}
+
+// removeIfSlow deletes a pod with a long grace period, and waits for that. If Kubernetes finds such a pod in a deleted
+// namespace, it looks at the namespace again only after half of the period.
+func (p *probePod) removeIfSlow(ctx context.Context) {
+	if p.Pod == nil || p.gone || *p.Spec.TerminationGracePeriodSeconds <= shortGrace {
+		return
+	}
+	// The last error is "not found". After another one, the pod goes with its namespace.
+	_ = wait.PollUntilContextTimeout(ctx, 200*time.Millisecond, promptDeletion, true, func(ctx context.Context) (bool, error) {
+		return false, p.pods().Delete(ctx, p.name, *metav1.NewDeleteOptions(shortGrace))
+	})
 }
 
 func (p *probePod) pods() typedcorev1.PodInterface { return p.API.Pods(p.In) }

@@ -39,11 +39,12 @@ type Target struct {
 	Image string
 }
 
-// Run leaves its pod behind. The error describes the pod.
+// Run leaves its pod behind, unless that has a long grace period. The error describes the pod.
 func (p Probe) Run(ctx context.Context, t Target, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	pod := &probePod{Target: t, name: strings.ReplaceAll(p.Name, " ", "-")}
+	defer pod.removeIfSlow(context.WithoutCancel(ctx))
 	if err := p.run(limited, pod); err != nil {
 		return fmt.Errorf("%w%s", err, Describe(ctx, t.API, pod.Pod))
 	}

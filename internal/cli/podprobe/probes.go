@@ -225,7 +225,7 @@ func probeDeleteWaiting(ctx context.Context, p *probePod) error {
 }
 
 func probeDebug(ctx context.Context, p *probePod) error {
-	if err := p.startReady(ctx, "echo hello >index.html; httpd -p 8081; "+idle, 1); err != nil {
+	if err := p.startReady(ctx, "echo hello >index.html; httpd -p 8081; "+idle, shortGrace); err != nil {
 		return err
 	}
 	// The pattern http[d] matches the script of the target, but not this one.
@@ -286,7 +286,7 @@ func probeLogs(ctx context.Context, p *probePod) error {
 }
 
 func probeExec(ctx context.Context, p *probePod) error {
-	if err := p.startReady(ctx, idle, 1); err != nil {
+	if err := p.startReady(ctx, idle, shortGrace); err != nil {
 		return err
 	}
 	out, err := p.exec(ctx, "main", "from stdin\n", "cat; echo to stderr >&2; exit 3")
@@ -305,10 +305,9 @@ func probeMessage(ctx context.Context, p *probePod) error {
 	})
 }
 
-// probeLongGrace has a service job, in which Nomad compares the grace period with other time limits. The container ends
-// by itself, so that a missed SIGTERM does not keep the namespace for an hour.
+// probeLongGrace has a service job, in which Nomad compares the grace period with other time limits.
 func probeLongGrace(ctx context.Context, p *probePod) error {
-	spec := podOf(corev1.RestartPolicyAlways, p.container("main", "trap exit TERM; sleep 20 & wait"))
+	spec := podOf(corev1.RestartPolicyAlways, p.container("main", idle))
 	spec.TerminationGracePeriodSeconds = new(int64(3600))
 	return p.start(ctx, spec, "a start with a grace period of an hour", p.running("main"))
 }
