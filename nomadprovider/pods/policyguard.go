@@ -136,7 +136,7 @@ func (g *policyGuard) run(ctx context.Context, failed func(error)) {
 // policy may be older than the upgrade. So does one that may have burst before the selectors changed. Neither is spared
 // while its job waits for a client. No pod ends because of an error.
 func (g *policyGuard) sweep(ctx context.Context) (failed error) {
-	view, warned := g.forRunning.Everywhere(), map[types.UID]string{}
+	view, current, warned := g.forRunning.Everywhere(), g.forRunning.Current(), map[types.UID]string{}
 	for _, uid := range g.jobs.UIDs() {
 		pod := g.pods.get(uid)
 		entry, registered := g.jobs.Get(uid)
@@ -153,6 +153,9 @@ func (g *policyGuard) sweep(ctx context.Context) (failed error) {
 			network = translate.NetworkNetbridge // package policywarn has the events for NetworkPolicies
 		}
 		found, err := unenforced(ctx, view, admitted.Pod(pod), n, network)
+		if found != nil && !spared { // the end of a pod cannot be undone
+			found, err = unenforced(ctx, current, admitted.Pod(pod), n, network)
+		}
 		switch {
 		case err != nil:
 			failed, warned[uid] = err, g.warned[uid]

@@ -19,6 +19,9 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/allocs"
 )
 
+// onlyInCache is a status for [fixture.policyAPI]: the policy has been deleted, and the server's cache lags.
+const onlyInCache = -1
+
 // policyAPI gives the guard an API server with a policy of Calico for all pods. The result has the status of its list.
 // TestUnenforcedPolicies in test/e2e has a real one.
 func (r *fixture) policyAPI() *atomic.Int64 {
@@ -31,7 +34,14 @@ func (r *fixture) policyAPI() *atomic.Int64 {
 		case "/apis/" + api:
 			fmt.Fprint(w, `{"resources": [{"name": "globalnetworkpolicies", "kind": "GlobalNetworkPolicy"}]}`)
 		case "/apis/" + api + "/globalnetworkpolicies":
-			w.WriteHeader(int(code.Load()))
+			if code.Load() == onlyInCache {
+				if req.FormValue("resourceVersion") != "0" {
+					fmt.Fprint(w, "{}")
+					return
+				}
+			} else {
+				w.WriteHeader(int(code.Load()))
+			}
 			fmt.Fprint(w, `{"items": [{"metadata": {"name": "deny-all"}}]}`)
 		default:
 			fmt.Fprint(w, "{}")
@@ -63,7 +73,10 @@ func TestLaterPolicyEndsOnlyPodsOfThisRelease(t *testing.T) {
 		record string
 		code   int64
 		ends   bool
-	}{{current, http.StatusOK, true}, {current, http.StatusBadGateway, false}, {dockerRecord, http.StatusOK, false}} {
+	}{
+		{current, http.StatusOK, true}, {current, http.StatusBadGateway, false}, {current, onlyInCache, false},
+		{dockerRecord, http.StatusOK, false},
+	} {
 		r := newFixture(t)
 		r.policyAPI().Store(c.code)
 		pod := r.pod(func(p *corev1.Pod) { p.Status.Phase = corev1.PodRunning })
@@ -71,7 +84,7 @@ func TestLaterPolicyEndsOnlyPodsOfThisRelease(t *testing.T) {
 		e.Job.Admission = c.record
 		r.jobs.Registered(pod.UID, e.Job)
 		for range 2 {
-			if err := r.starter.policies.sweep(t.Context()); (err == nil) != (c.code == http.StatusOK) {
+			if err := r.starter.policies.sweep(t.Context()); (err != nil) != (c.code == http.StatusBadGateway) {
 				t.Errorf("%+v: got the error %v", c, err)
 			}
 		}

@@ -98,7 +98,7 @@ func (v *View) find(ctx context.Context, pod *corev1.Pod, namespace func() (*cor
 			if r.Namespaced {
 				scope = pod.Namespace
 			}
-			list := read[policy](ctx, v, v.listPath(path.Join(r.Group, r.Version), r.Name, scope), fromCache)
+			list := read[policy](ctx, v, v.listPath(path.Join(r.Group, r.Version), r.Name, scope), v.lists)
 			failed = cmp.Or(failed, list.err)
 			for i := range list.Items {
 				p := &list.Items[i]

@@ -73,7 +73,7 @@ func (v *View) Namespace(ctx context.Context, name string) (*corev1.Namespace, e
 }
 
 func (v *View) findStandard(ctx context.Context, pod *corev1.Pod) (string, error) {
-	list := read[networkingv1.NetworkPolicy](ctx, v, v.listPath("networking.k8s.io/v1", "networkpolicies", pod.Namespace), fromCache)
+	list := read[networkingv1.NetworkPolicy](ctx, v, v.listPath("networking.k8s.io/v1", "networkpolicies", pod.Namespace), v.lists)
 	for i := range list.Items {
 		if p := &list.Items[i]; p.Namespace == pod.Namespace && podfit.NetworkPolicy(p, pod) {
 			return "NetworkPolicy " + p.Name, nil
@@ -87,13 +87,22 @@ type View struct {
 	finder *Finder
 	since  time.Time
 	// wide is true if one list has the policies of all namespaces.
-	wide    bool
+	wide bool
+	// lists is the query of each list.
+	lists   map[string]string
 	answers map[string]any
 }
 
 // Since returns a view of the policies that existed at a time, or later.
 func (f *Finder) Since(t time.Time) *View {
-	return &View{finder: f, since: t, answers: map[string]any{}}
+	return &View{finder: f, since: t, lists: fromCache, answers: map[string]any{}}
+}
+
+// Current returns a view without any policy that has been deleted or changed, even if the API server's cache lags.
+func (f *Finder) Current() *View {
+	v := f.Since(time.Now())
+	v.lists = nil
+	return v
 }
 
 // Everywhere returns a view for the pods of many namespaces.
