@@ -59,7 +59,10 @@ func (g *endingGPUs) observe(ctx context.Context, e events.Message) error {
 			continue
 		}
 		info, err := g.docker.Info(ctx, client.InfoOptions{})
-		if err == nil && gpuhold.Unused(info.Info.DockerRootDir, ids) != nil {
+		if err == nil {
+			err = gpuhold.Unused(info.Info.DockerRootDir, ids)
+		}
+		if _, used := errors.AsType[*gpuhold.UsedError](err); used {
 			delete(g.signalled, id)
 			_, err = g.docker.ContainerKill(ctx, id, client.ContainerKillOptions{Signal: "KILL"})
 		}

@@ -348,6 +348,14 @@ func (s gpuSite) testRestore(t *testing.T) {
 		s.holders(t)
 	}
 
+	// This job only names the device, and does not get it.
+	s.submitGPUJob(t, "slice", a100, "", `device "nvidia/gpu/MODEL" {}`, "", `"hold-gpus", "NAME"`, `"sleep", "3600"`,
+		`kill_timeout = "1s"`, `env { NVIDIA_VISIBLE_DEVICES = "GPU-a100-0" }`,
+		`group "g" {`, "group \"g\" {\ncount = 2\nconstraint { distinct_hosts = true }")
+	s.expect(t, "export DOCKER_HOST="+m.DockerHost()+"; docker ps -q -f name=^t-", `^\w+$`)
+	startPod("beside")
+	s.sh(t, "nomad job stop -detach -purge slice; kubectl -n own delete pod beside --grace-period=1")
+
 	forget(func() { startPod("first") })
 	s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
 	s.sh(t, "kubectl -n own delete pod first --force --grace-period=0") // until then, kube-scheduler counts it

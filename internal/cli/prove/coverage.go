@@ -19,6 +19,7 @@ var coverage = map[string]cover{
 	"LocalMount":         by("task directories"),
 	"SecretsMount":       by("task directories"),
 	"ContainerConfig":    by("container files"),
+	"HostConfig":         by("container files"),
 	"LocalLog":           by("container files"),
 	"CNICache":           by("CNI state"),
 	"CNILeases":          by("CNI state"),

@@ -97,6 +97,11 @@ func probeContainerFiles(ctx context.Context, t *trial) error {
 	if err = errors.Join(err, json.Unmarshal(data, &config)); err != nil || config.Image != c.ImageID {
 		return errors.Join(fmt.Errorf("want the image %s in Docker's file, got %q", c.ImageID, config.Image), err)
 	}
+	var host struct{ Runtime string }
+	data, err = os.ReadFile(t.machine.Path(assume.HostConfig(info.Info.DockerRootDir, c.ID)))
+	if err = errors.Join(err, json.Unmarshal(data, &host)); err != nil || host.Runtime == "" {
+		return errors.Join(errors.New("want the runtime in Docker's file"), err)
+	}
 	return await(ctx, func() error {
 		log, err := os.ReadFile(t.machine.Path(assume.LocalLog(info.Info.DockerRootDir, c.ID)))
 		if err != nil {

@@ -2,6 +2,7 @@ package gpuhold
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,32 +11,55 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
 
-func TestOnlyRunningJobsUseGPUs(t *testing.T) {
-	const job, devices = "NOMAD_ALLOC_ID=a", runtimespec.VisibleDevices + "="
-	for name, c := range map[string]struct {
-		env             []string
-		running, unused bool
-	}{
-		"a job":                {[]string{job, devices + "GPU-0,GPU-1"}, true, false},
-		"a slice":              {[]string{job, devices + "MIG-1"}, true, false},
-		"an ended job":         {[]string{job, devices + "GPU-1"}, false, true},
-		"another device":       {[]string{job, devices + "GPU-10"}, true, true},
-		"a job that watches":   {[]string{job, devices + "all"}, true, true},
-		"the image of a pod":   {[]string{job, devices + "GPU-1", runtimespec.Variable + "={}"}, true, true},
-		"a container by hand":  {[]string{devices + "GPU-1"}, true, true},
-		"a job without a card": {[]string{job}, true, true},
+const job, devices = "NOMAD_ALLOC_ID=a", runtimespec.VisibleDevices + "="
+
+// dockerWith returns a directory of Docker with one container.
+func dockerWith(t *testing.T, runtime string, running bool, env ...string) (root string) {
+	root = t.TempDir()
+	for file, content := range map[string]map[string]any{
+		assume.ContainerConfig(root, "id"):     {"State": map[string]bool{"Running": running}, "Config": map[string][]string{"Env": env}},
+		assume.HostConfig(root, "id"): {"Runtime": runtime},
 	} {
-		root := t.TempDir()
-		file := assume.ContainerConfig(root, "id")
-		data, _ := json.Marshal(map[string]map[string]any{"State": {"Running": c.running}, "Config": {"Env": c.env}})
-		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		data, err := json.Marshal(content)
+		if err := errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, data, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(file, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := Unused(root, []string{"GPU-1", "MIG-1"}); (err == nil) != c.unused {
+	}
+	return root
+}
+
+func TestOnlyRunningJobsUseGPUs(t *testing.T) {
+	for name, c := range map[string]struct {
+		root string
+		used bool
+	}{
+		"a job":                    {dockerWith(t, "nvidia", true, job, devices+"GPU-0,GPU-1"), true},
+		"a slice":                  {dockerWith(t, "nomad-kubelet", true, job, devices+"MIG-1"), true},
+		"an ended job":             {dockerWith(t, "nvidia", false, job, devices+"GPU-1"), false},
+		"another device":           {dockerWith(t, "nvidia", true, job, devices+"GPU-10"), false},
+		"a job that watches":       {dockerWith(t, "nvidia", true, job, devices+"all"), false},
+		"a job that only names it": {dockerWith(t, "runc", true, job, devices+"GPU-1"), false},
+		"the image of a pod":       {dockerWith(t, "nomad-kubelet", true, job, devices+"GPU-1", runtimespec.Variable+"={}"), false},
+		"a container by hand":      {dockerWith(t, "nvidia", true, devices+"GPU-1"), false},
+		"a job without a card":     {dockerWith(t, "nvidia", true, job), false},
+	} {
+		err := Unused(c.root, []string{"GPU-1", "MIG-1"})
+		if _, used := errors.AsType[*UsedError](err); used != c.used || !used && err != nil {
 			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+// The agent kills a pod only for a UsedError.
+func TestUnknownHolderIsAnError(t *testing.T) {
+	unreadable := t.TempDir()
+	if err := os.MkdirAll(assume.ContainerConfig(unreadable, "id"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, root := range []string{unreadable, ""} {
+		err := Unused(root, []string{"GPU-1"})
+		if _, used := errors.AsType[*UsedError](err); used || err == nil {
+			t.Errorf("%q: got %v", root, err)
 		}
 	}
 }

@@ -83,6 +83,11 @@ func ContainerConfig(dataRoot, id string) string {
 	return filepath.Join(dataRoot, "containers", id, "config.v2.json")
 }
 
+// HostConfig returns the path of the file with a container's settings for this machine, such as its runtime.
+func HostConfig(dataRoot, id string) string {
+	return filepath.Join(dataRoot, "containers", id, "hostconfig.json")
+}
+
 // LocalLog returns the path of a container's file of the log driver "local". Package dockerlog has its format. Docker
 // creates it before it calls the runtime.
 func LocalLog(dataRoot, id string) string {
