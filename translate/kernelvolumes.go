@@ -29,6 +29,7 @@ type volumeParts struct {
 }
 
 type volumePart struct {
+	// users and writers have a container once for each of its mounts.
 	users, writers []*container
 	// held is the name of the part among [podkernel.Pod.Held], or empty.
 	held string
@@ -135,14 +136,8 @@ func (v *volumeParts) add(c *container, m *corev1.VolumeMount, writes bool) {
 		p = &volumePart{}
 		v.bySubPath[partOf(m)] = p
 	}
-	once := func(list []*container) []*container {
-		if len(list) > 0 && list[len(list)-1] == c {
-			return list
-		}
-		return append(list, c)
-	}
-	if p.users = once(p.users); writes {
-		p.writers = once(p.writers)
+	if p.users = append(p.users, c); writes {
+		p.writers = append(p.writers, c)
 	}
 }
 

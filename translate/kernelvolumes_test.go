@@ -16,7 +16,7 @@ import (
 )
 
 // writersPod returns a pod with an emptyDir, a claim under three names, and a container for each mount. A mount can
-// begin with the kind of its container: init, sidecar or debug.
+// begin with the kind of its container: init, sidecar or debug. "+" joins two mounts of one container.
 func writersPod(t *testing.T, vm bool, mounts ...string) (*corev1.Pod, Inputs) {
 	t.Helper()
 	pod, in := readCase(t, "testdata/sandbox")
@@ -31,7 +31,7 @@ func writersPod(t *testing.T, vm bool, mounts ...string) (*corev1.Pod, Inputs) {
 	lists := map[string]string{}
 	for i, m := range mounts {
 		kind, fields, _ := strings.Cut(m, "{")
-		policy := ""
+		fields, policy := strings.ReplaceAll(fields, "+{", ", {mountPath: /w, name: "), ""
 		if kind == "sidecar" {
 			kind, policy = "init", "restartPolicy: Always, "
 		}
@@ -96,6 +96,16 @@ func TestWritersWithoutCommonLocksAreRejected(t *testing.T) {
 		{"{data, readOnly: true}; debug{data}; debug{again}", true, false},
 		{"{dir}; debug{dir}", true, false},
 		{"{dir}; {dir}; debug{dir}", false, false},
+		{"{data}+{again}", true, false},
+		{"{data}+{data, subPath: a}", true, false},
+		{"{data}+{fixed}", false, false},
+		{"{data, subPath: a}+{data, subPath: a}", true, false},
+		{"init{data, subPath: a}+{data, subPath: a/b}; {dir}", true, true},
+		{"init{data}; {data, subPath: a}+{data, subPath: b}", false, false},
+		{"{dir, subPathExpr: $(A)}+{dir, subPath: a}", true, true},
+		{"{dir, subPathExpr: $(A)}+{dir, subPathExpr: $(A)}", true, true},
+		{"{dir}+{dir}; {dir}", false, false},
+		{"{dir}; debug{data}+{again}", true, false},
 	} {
 		for vm, want := range map[bool]bool{false: tc.sandbox, true: tc.vm} {
 			pod, in := writersPod(t, vm, strings.Split(tc.mounts, "; ")...)

@@ -10,7 +10,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/claimvolume"
 )
 
-// Two containers that have one file in separate file systems both get its lock, and no call fails. For an append, gVisor
+// Two writers that have one file in separate file systems both get its lock, and no call fails. For an append, gVisor
 // reads the size of the client's file, and then writes there. A VM has a copy of a mapped page for each file system. So
 // two such writers are rejected. Package reservation keeps the writers of other pods away.
 
@@ -92,6 +92,9 @@ func (b kernelWriters) checkWriters() {
 		case meet:
 			reject("in a sandbox, two containers that write to it"+lose,
 				"set readOnly on all mounts but one, or give them separate subPaths, or use an emptyDir or a VM pod")
+		case b.writesTwice(v):
+			reject("in "+b.kernelKind()+", two mounts of one container"+lose,
+				"set readOnly on all mounts but one, or give them separate subPaths without subPathExpr")
 		case v.EmptyDir != nil && b.meetApart(v, usersOnClient):
 			b.note(field, "in %s, the containers share no locks, sockets and FIFOs in it: give all the same subPath, "+
 				"without subPathExpr and fileKeyRef", b.kernelKind())
@@ -128,6 +131,35 @@ func (b kernelWriters) meetApart(v *corev1.Volume, of audience) bool {
 		own, above := spanOf(of(p)), reach[depth]
 		found = found || own.meets(above) || b.sandboxed() && own.meets(own)
 		reach = append(reach[:depth+1], startSpan{min(own.staying, above.staying), max(own.last, above.last)})
+	})
+	return found
+}
+
+// writesTwice reports whether one container can write to a file of a volume in two file systems.
+func (b kernelWriters) writesTwice(v *corev1.Volume) (found bool) {
+	if !b.takesWrites(v) || b.exportsWhole(v.Name) {
+		return false
+	}
+	// above has the writers of the parts that contain the current one, and reaching counts them.
+	parts, reaching := b.kernel.parts[v.Name], map[*container]int{}
+	var above [][]*container
+	count := func(writers []*container) {
+		for _, c := range writers {
+			reaching[c]++
+			found = found || reaching[c] > 1
+		}
+	}
+	count(parts.anywhere.writers)
+	parts.walk(func(p *volumePart, depth int) {
+		for _, c := range slices.Concat(above[depth:]...) {
+			reaching[c]--
+		}
+		own := writersOnClient(p)
+		if b.inVM() {
+			own = slices.Compact(slices.Clone(own))
+		}
+		count(own)
+		above = append(above[:depth], own)
 	})
 	return found
 }
@@ -173,6 +205,7 @@ func (b kernelWriters) checkDebugWriter(c *container) {
 			b.note(field, "the container shares no locks, sockets and FIFOs with the others in volume %s: use kubectl exec "+
 				"for such files", m.Name)
 		}
+		debugged[parts] = debugged[parts] || b.sandboxed() && !m.ReadOnly && !readOnly[m.Name]
 	}
 }
 

@@ -192,11 +192,9 @@ func (b *builder) dns() *api.DNSConfig {
 		case len(d.Servers) > 0 || policy == corev1.DNSNone:
 		case b.runtime.Driver == DriverDocker:
 			b.resolverAdds = listed || len(c.Options) > 0
-		case listed && spec.DNSPolicy == corev1.DNSDefault:
+		case listed:
 			b.reject("spec.dnsConfig", "would replace the client's name servers or search domains, because only a "+
 				"container can add to them: set dnsPolicy: None, and list all")
-		case listed:
-			b.note("spec.dnsConfig", "replaces the client's name servers or search domains instead of adding to them")
 		}
 		d.Servers = withNameservers(d.Servers, c.Nameservers)
 		d.Searches = unique(append(d.Searches, c.Searches...))

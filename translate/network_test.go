@@ -48,3 +48,17 @@ func TestDNSLimits(t *testing.T) {
 		}
 	}
 }
+
+// A guest cannot add to the DNS settings of its client, as a kubelet's pod would.
+func TestDNSConfigOfVMDoesNotReplaceTheClients(t *testing.T) {
+	for policy, rejected := range map[corev1.DNSPolicy]bool{
+		corev1.DNSDefault: true, corev1.DNSClusterFirst: true, corev1.DNSNone: false,
+	} {
+		pod, in := readCase(t, "testdata/vm-url")
+		in.Node.ClusterDNS = nil
+		pod.Spec.DNSPolicy, pod.Spec.DNSConfig = policy, &corev1.PodDNSConfig{Nameservers: []string{"192.0.2.53"}}
+		if _, err := Job(pod, in); (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "dnsPolicy: None") {
+			t.Errorf("%s: got the error %v", policy, err)
+		}
+	}
+}
