@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 
 	"github.com/spf13/cobra"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/vmlan"
@@ -87,26 +89,37 @@ func cloneOf(m *machine, name string, ownSecret bool) (*appsv1.StatefulSet, []*c
 	return set, claims, nil
 }
 
+// createClone creates the objects of a clone, also after Ctrl-C. The claims come first, and stay as long as the
+// StatefulSet may exist. Otherwise, it would make empty ones.
+func (s *session) createClone(
+	ctx context.Context, set *appsv1.StatefulSet, secret *corev1.Secret, claims []*corev1.PersistentVolumeClaim,
+) (m *machine, made []*corev1.PersistentVolumeClaim, err error) {
+	requests, cancel := cleanUpContext(ctx)
+	defer cancel()
+	for _, claim := range claims {
+		claim, err := s.kube.CoreV1().PersistentVolumeClaims(s.namespace).Create(requests, claim, metav1.CreateOptions{})
+		if err != nil {
+			return nil, nil, errors.Join(err, s.deleteClaims(requests, made))
+		}
+		made = append(made, claim)
+	}
+	m, err = s.createSet(ctx, set, secret)
+	if status, answered := errors.AsType[*apierrors.StatusError](err); m == nil && answered &&
+		status.ErrStatus.Code < http.StatusInternalServerError {
+		err = errors.Join(err, s.deleteClaims(requests, made))
+	} else if m == nil {
+		err = fmt.Errorf("%w\nthe VM may exist. If %s lacks it, run kubectl delete pvc -n %s -l %s=%s, and try again",
+			err, s.hint("list"), s.namespace, labelVM, set.Name)
+	}
+	return m, made, err
+}
+
 func (s *session) runClone(
 	ctx context.Context, set *appsv1.StatefulSet, secret *corev1.Secret, claims []*corev1.PersistentVolumeClaim,
-) (err error) {
-	// The claims come first. Otherwise, the StatefulSet would make empty ones.
-	var made []*corev1.PersistentVolumeClaim
-	for i := 0; i < len(claims) && err == nil; i++ {
-		var claim *corev1.PersistentVolumeClaim
-		claim, err = s.kube.CoreV1().PersistentVolumeClaims(s.namespace).Create(ctx, claims[i], metav1.CreateOptions{})
-		if err == nil {
-			made = append(made, claim)
-		}
-	}
-	var m *machine
-	if err == nil {
-		m, err = s.createSet(ctx, set, secret)
-	}
+) error {
+	m, made, err := s.createClone(ctx, set, secret, claims)
 	if err != nil {
-		ctx, cancel := cleanUpContext(ctx)
-		defer cancel()
-		return errors.Join(err, s.deleteClaims(ctx, made))
+		return err
 	}
 	st := s.beginStart(ctx, m, nil)
 	clear(st.seen)

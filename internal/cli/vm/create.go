@@ -232,18 +232,21 @@ func (s *session) tryNew(
 	return s.tryPod(ctx, set, set.Spec.Template, false)
 }
 
-// createSet creates the StatefulSet first. So whatever an interruption leaves, `vm delete` finds it.
+// createSet creates the StatefulSet first. So whatever a kill leaves, `vm delete` finds it. If only the Secret fails,
+// createSet returns the VM with the error.
 func (s *session) createSet(ctx context.Context, set *appsv1.StatefulSet, secret *corev1.Secret) (*machine, error) {
+	ctx, cancel := cleanUpContext(ctx)
+	defer cancel()
 	set, err := s.kube.AppsV1().StatefulSets(s.namespace).Create(ctx, set, metav1.CreateOptions{})
 	if err != nil {
 		return nil, err
 	}
 	if secret != nil {
-		if _, err := s.kube.CoreV1().Secrets(s.namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
-			return nil, fmt.Errorf("%w: run %s, and try again", err, s.hint("delete", set.Name))
+		if _, err = s.kube.CoreV1().Secrets(s.namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
+			err = fmt.Errorf("%w: run %s, and try again", err, s.hint("delete", set.Name))
 		}
 	}
-	return inventory{sets: []appsv1.StatefulSet{*set}}.machines()[0], nil
+	return inventory{sets: []appsv1.StatefulSet{*set}}.machines()[0], err
 }
 
 func (c *create) print(s *session, set *appsv1.StatefulSet, secret *corev1.Secret) error {

@@ -21,8 +21,11 @@ const (
 	cleanUpPatience = 10 * time.Second
 )
 
+// cleanUpContext returns a context that ends [cleanUpPatience] after ctx.
 func cleanUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), cleanUpPatience)
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(cleanUpPatience, cancel) })
+	return later, func() { stop(); cancel() }
 }
 
 // An order takes the command's turns in one of package vmorder.
