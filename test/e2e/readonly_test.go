@@ -28,7 +28,7 @@ func TestReaderOfClaim(t *testing.T) {
 				p.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(2000))}
 				p.Spec.Volumes = append(p.Spec.Volumes, emptyDir("www"))
 				p.Spec.Containers[0].VolumeMounts = append(p.Spec.Containers[0].VolumeMounts,
-					corev1.VolumeMount{Name: "www", MountPath: "/www"},
+					corev1.VolumeMount{Name: "www", MountPath: "/www", ReadOnly: true},
 					corev1.VolumeMount{Name: "www", MountPath: "/var/run/secrets/kubernetes.io/serviceaccount/www"})
 			}))
 		lost := create(t, kube, ns, pod("lost", "true", runtime, mountClaim("data"), func(p *corev1.Pod) {

@@ -15,6 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/annotations"
 )
 
 // runtimeLimit is enough for two boots of a VM on a busy machine.
@@ -143,6 +145,8 @@ func TestRuntimesAgree(t *testing.T) {
 			ns := namespace(t, kube)
 			createGuestObjects(t, ns)
 			if runtime != "vm" {
+				// checkedMounts has some volumes twice.
+				metav1.SetMetaDataAnnotation(&base.ObjectMeta, annotations.SeparateFiles, annotations.AllVolumes)
 				t.Run("missing-sidecar", func(t *testing.T) { missingSidecar(t, ns, base.DeepCopy()) })
 			}
 			for _, e := range endings {
