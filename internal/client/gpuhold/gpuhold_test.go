@@ -17,8 +17,8 @@ const job, devices = "NOMAD_ALLOC_ID=a", runtimespec.VisibleDevices + "="
 func dockerWith(t *testing.T, runtime string, running bool, env ...string) (root string) {
 	root = t.TempDir()
 	for file, content := range map[string]map[string]any{
-		assume.ContainerConfig(root, "id"):     {"State": map[string]bool{"Running": running}, "Config": map[string][]string{"Env": env}},
-		assume.HostConfig(root, "id"): {"Runtime": runtime},
+		assume.ContainerConfig(root, "id"): {"State": map[string]bool{"Running": running}, "Config": map[string][]string{"Env": env}},
+		assume.HostConfig(root, "id"):      {"Runtime": runtime},
 	} {
 		data, err := json.Marshal(content)
 		if err := errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, data, 0o600)); err != nil {
