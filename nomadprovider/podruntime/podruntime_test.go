@@ -405,6 +405,10 @@ func TestGPU(t *testing.T) {
 		c := newContainer(t, "echo $NVIDIA_VISIBLE_DEVICES")
 		c.env = append(c.env, runtimespec.VisibleDevices+"=GPU-1", runtimespec.EncodeName(runtimespec.VisibleDevices)+"=void")
 		c.want(runtimespec.Container{GPU: gpu})
+		c.root = filepath.Join(c.bundle, "rootfs")
+		if err := os.MkdirAll(filepath.Join(c.bundle, "containers", c.id), 0o700); err != nil { // Docker's directory
+			t.Fatal(err)
+		}
 		out, err := c.run("")
 		if gpu && (err == nil || err.Error() != "nvidia-container-runtime is not installed") || !gpu && out != "void\n" {
 			t.Errorf("%v: %q, %v", gpu, out, err)
