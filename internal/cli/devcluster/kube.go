@@ -152,6 +152,8 @@ func (c *Cluster) controllerManagerCommand() (command, error) {
 		"--kubeconfig=" + kc, "--authentication-kubeconfig=" + kc, "--authorization-kubeconfig=" + kc,
 		"--bind-address=127.0.0.1", "--secure-port=" + strconv.Itoa(c.Ports.ControllerManager),
 		"--leader-elect=false", "--use-service-account-credentials",
+		// This one only writes warnings into the status of admission policies. For ours, it needs 10 s of CPU time.
+		"--controllers=*,-validatingadmissionpolicy-status-controller",
 		"--root-ca-file=" + p.path("ca.crt"), "--service-account-private-key-file=" + p.path("sa.key"),
 		"--cluster-signing-cert-file=" + p.path("ca.crt"), "--cluster-signing-key-file=" + p.path("ca.key"),
 		"--service-cluster-ip-range=" + serviceCIDR,
