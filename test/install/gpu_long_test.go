@@ -342,7 +342,13 @@ func (s gpuSite) testRestore(t *testing.T) {
 			Replace(gpuPod(oneGPU, onA100)))
 		s.expect(t, "kubectl -n own exec "+name+" -- nvidia-smi", "^GPU-a100-0$")
 	}
-	takeOver := func() {
+	// takeOver lets a new pod wait for the only container whose name has a prefix, and then ends that.
+	takeOver := func(prefix, holder string) {
+		docker := "docker -H " + m.DockerHost()
+		id := s.expect(t, docker+" ps -q -f name=^"+prefix, `^\w+$`)
+		s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
+		s.expect(t, "kubectl -n own get pod next -o jsonpath={..message}", "GPU-a100-0 is still in use by "+holder)
+		s.sh(t, docker+" exec "+id+" touch /tmp/done")
 		s.expect(t, "kubectl -n own exec next -- nvidia-smi", "^GPU-a100-0$")
 		s.sh(t, "kubectl -n own delete pods --all")
 		s.holders(t)
@@ -357,18 +363,14 @@ func (s gpuSite) testRestore(t *testing.T) {
 	s.sh(t, "nomad job stop -detach -purge slice; kubectl -n own delete pod beside --grace-period=1")
 
 	forget(func() { startPod("first") })
-	s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
 	s.sh(t, "kubectl -n own delete pod first --force --grace-period=0") // until then, kube-scheduler counts it
-	takeOver()
+	takeOver("c-", "pod own/first")
 
 	forget(func() {
 		s.submitGPUJob(t, "named", a100, "", `"1s"`, `"1h"`, `"hold-gpus", `, `"sh", "-c", "trap '' TERM; exec hold-gpus $0", `)
 		s.deviceOfJob(t, "named")
 	})
-	s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
-	s.expect(t, "kubectl -n own get pod next -o jsonpath={..message}", "GPU-a100-0 is still in use by Nomad allocation")
-	s.sh(t, "export DOCKER_HOST="+m.DockerHost()+"; docker exec $(docker ps -q -f name=^t-) touch /tmp/done")
-	takeOver()
+	takeOver("t-", "Nomad allocation")
 
 	forget(func() { startPod("second") })
 	s.runGPUJob(t, "whole", a100, "")
