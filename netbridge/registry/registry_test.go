@@ -22,6 +22,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/consultest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/kubetest"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 )
 
@@ -409,9 +410,10 @@ func noFreeBlock(t *testing.T, r *Registry, s fabric.Settings) {
 	start := time.Now()
 	_, err := r.Claim(t.Context(), request(s, 1))
 	const want = "burstCIDR 10.77.0.0/19 has no free block: 64 of 64 are in use"
-	if err == nil || !strings.Contains(err.Error(), want) || time.Since(start) > 5*time.Second {
-		t.Errorf("%v after %s", err, time.Since(start))
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got the error %v", err)
 	}
+	speed.AtMost(t, "the refusal", time.Since(start), 5*time.Second)
 }
 
 // If no second block is free, the node still publishes its record with the first one. The other

@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/miekg/dns"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 )
 
 // server is a DNS server on loopback.
@@ -287,9 +289,11 @@ func TestOldAnswersWhenNobodyAnswers(t *testing.T) {
 	if len(m.Answer) != 1 || m.Answer[0].Header().Ttl != 30 {
 		t.Error(m)
 	}
-	if took := time.Since(start); took < staleDelay || took > staleDelay+time.Second {
-		t.Errorf("got the stale answer after %s", took)
+	waited := time.Since(start)
+	if waited < staleDelay {
+		t.Errorf("got the stale answer after only %s", waited)
 	}
+	speed.AtMost(t, "the stale answer", waited, staleDelay+time.Second)
 	b.expect("cluster stale", 1)
 	// After the query has failed, the next ones do not wait.
 	limit := time.Now().Add(10 * time.Second)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/nomadprovider/podruns"
 	"github.com/nomad-kubelet/nomad-kubelet/translate/runtimespec"
 )
@@ -78,9 +79,10 @@ func TestStandBy(t *testing.T) {
 	if out, err := c.run(""); out != "" || err != nil {
 		t.Errorf("%q, %v", out, err)
 	}
-	if took := time.Since(begun); took < 4*time.Second || took > 7*time.Second {
-		t.Errorf("the sleeper waited for %s", took)
+	if early := time.Until(run.Next); early > 3*time.Second {
+		t.Errorf("the sleeper has ended %s before the back-off", early)
 	}
+	speed.AtMost(t, "the sleeper", time.Since(begun), 7*time.Second)
 	if r := record(t, name); len(r.Ends) != 1 || r.Sleeper != "" {
 		t.Errorf("%+v", r)
 	}

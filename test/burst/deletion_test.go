@@ -8,8 +8,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 )
 
 // deletedPod ignores SIGTERM, and writes to a file of the machine what happens to it.
@@ -33,7 +35,7 @@ const deletedPod = `spec:
 // TestParityOfDeletions deletes the same pods on the kubelet and on Nomad. It compares what they get, and for how long
 // they run after their signal.
 //
-//test:lane test-burst-short
+//test:lane test-burst-short test-speed
 func TestParityOfDeletions(t *testing.T) {
 	s, dir := newScene(t), t.TempDir()
 	s.configure(func(n *config.VirtualNode) { n.HostAccess.HostPaths = []string{dir} })
@@ -70,9 +72,10 @@ func TestParityOfDeletions(t *testing.T) {
 		t.Logf("%s: kubelet %s and %.1f s, Nomad %s and %.1f s", how, want, wantSeconds, got, seconds)
 		// A forced deletion leaves its hook one second, which a busy machine can miss on either side.
 		hurried := func(word string) bool { return how == "forced" && word == "hook" }
-		if !slices.Equal(slices.DeleteFunc(got, hurried), slices.DeleteFunc(want, hurried)) ||
-			seconds < wantSeconds/2 || seconds > wantSeconds+2 {
+		if !slices.Equal(slices.DeleteFunc(got, hurried), slices.DeleteFunc(want, hurried)) || seconds < wantSeconds/2 {
 			t.Errorf("the deletion %q differs from that on the kubelet", how)
 		}
+		speed.AtMost(t, how+": the container outlasts the kubelet's",
+			time.Duration((seconds-wantSeconds)*float64(time.Second)), 2*time.Second)
 	}
 }

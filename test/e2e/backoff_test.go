@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 )
 
 // markTime is a shell command that writes the machine's uptime in seconds to the diary.
@@ -118,7 +119,7 @@ func awaitKVMTest(t *testing.T) {
 
 // An init container starts soon after the previous one has ended, and the main container after the last one.
 //
-//test:lane e2e-alone
+//test:lane e2e-alone test-speed
 func TestContainerStartDelay(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
 	awaitKVMTest(t)
@@ -141,20 +142,15 @@ func TestContainerStartDelay(t *testing.T) {
 	}
 	last := gaps[len(gaps)-1]
 	gaps = gaps[:len(gaps)-1]
-	t.Logf("delays between init containers: %v; before the main container: %s", gaps, last)
 	slices.Sort(gaps)
-	if median := gaps[len(gaps)/2]; median > 500*time.Millisecond {
-		t.Errorf("the median delay between init containers is %s, want at most 500ms", median)
-	}
-	if last > 2*time.Second {
-		t.Errorf("the main container started after %s, want at most 2s", last)
-	}
+	speed.AtMost(t, "the median delay between init containers", gaps[len(gaps)/2], 500*time.Millisecond)
+	speed.AtMost(t, "the delay before the main container", last, 2*time.Second)
 }
 
 // A container that exits immediately restarts after the kubelet's back-off: 0 s, 10 s, 20 s. The back-off is measured
 // from one start to the next, with the uptime of the machine on which the containers and the test run.
 //
-//test:lane e2e-quiet
+//test:lane e2e-quiet test-speed
 func TestBackoffTiming(t *testing.T) {
 	// Not parallel: the pods of other tests would delay Nomad.
 	awaitKVMTest(t)
@@ -179,9 +175,9 @@ func TestBackoffTiming(t *testing.T) {
 			for i, want := range []float64{0, 10, 20} {
 				// The time includes the run of the container.
 				late := starts[i+1] - starts[i] - want
-				t.Logf("restart %d: %.2f s late", i+1, late)
-				if limit := 2.0; late < 0 || late > limit {
-					t.Errorf("restart %d came after %.2f s, want %.0f to %.1f s", i+1, late+want, want, want+limit)
+				speed.AtMost(t, fmt.Sprintf("restart %d is late", i+1), time.Duration(late*float64(time.Second)), 2*time.Second)
+				if late < 0 || late >= 10 { // that would be another step
+					t.Errorf("restart %d came after %.2f s, want a back-off of %.0f s", i+1, late+want, want)
 				}
 			}
 		})

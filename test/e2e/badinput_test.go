@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/streaming/pkg/httpstream"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
 
@@ -84,6 +85,8 @@ func TestBadRequests(t *testing.T) {
 
 // A connection to a port on which nothing listens fails soon, with the kubelet's error. The other connections of the
 // session keep working.
+//
+//test:lane default test-speed
 func TestPortForwardToClosedPort(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -104,9 +107,7 @@ func TestPortForwardToClosedPort(t *testing.T) {
 			!strings.Contains(failure, "refused") || response != "" {
 			t.Errorf("%s: closed port: got error %q and response %q, want only an error", name, failure, response)
 		}
-		if took := time.Since(begin); took > 10*time.Second {
-			t.Errorf("%s: closed port: the error came after %s", name, took)
-		}
+		speed.AtMost(t, name+": the error for the closed port", time.Since(begin), 10*time.Second)
 		failure, response = forwardOnce(t, session, 2, 8080, request)
 		if failure != "" || !strings.HasSuffix(response, "hello\n") {
 			t.Errorf("%s: the next connection: got error %q and response %q", name, failure, response)

@@ -27,6 +27,8 @@ import (
 	"k8s.io/client-go/tools/portforward"
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/streaming/pkg/httpstream"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 )
 
 // executors returns client-go's ways to run a command. kubectl uses "fallback": websocket, or SPDY if the server does
@@ -53,7 +55,7 @@ func executors(t *testing.T, p *corev1.Pod, o *corev1.PodExecOptions) map[string
 // client-go's remotecommand transfers stdin, stdout, stderr, the exit code and the terminal size with each of its
 // protocols.
 //
-//test:lane e2e-quiet
+//test:lane e2e-quiet test-speed
 func TestRemoteCommand(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -94,10 +96,7 @@ func TestRemoteCommand(t *testing.T) {
 		close(size)
 		_ = typed.Close()
 		// stdin is still open when the command ends. The session must end nevertheless.
-		took := time.Since(begin).Round(time.Millisecond)
-		if t.Logf("%s: the session with a terminal took %s", name, took); took > 8*time.Second {
-			t.Errorf("%s: the session with a terminal took %s, want at most 8s", name, took)
-		}
+		speed.AtMost(t, name+": the session with a terminal", time.Since(begin), 8*time.Second)
 		if err != nil || !strings.HasPrefix(out.String(), "sized\r\n/dev/") {
 			t.Errorf("%s: the terminal shows %q (error: %v)", name, out.String(), err)
 		}

@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 )
 
 // diary creates a directory, and returns it with an option that mounts it at /diary in all containers of a pod. The
@@ -156,7 +158,7 @@ func TestPostStartDelaysNextContainer(t *testing.T) {
 
 // If a preStop hook does not end, the container is killed after the grace period.
 //
-//test:lane e2e-quiet
+//test:lane e2e-quiet test-speed
 func TestHangingPreStopHook(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -171,9 +173,11 @@ func TestHangingPreStopHook(t *testing.T) {
 	begin := time.Now()
 	remove(t, kube, p, nil)
 	awaitGone(t, kube, p, 30*time.Second)
-	if took := time.Since(begin); took < 4*time.Second || took > 10*time.Second {
-		t.Errorf("the pod was deleted after %s, want 4s to 10s", took.Round(time.Millisecond))
+	took := time.Since(begin)
+	if took < 4*time.Second {
+		t.Errorf("the pod was deleted after %s, before the end of its grace period", took)
 	}
+	speed.AtMost(t, "the deletion", took, 10*time.Second)
 }
 
 // If a postStart hook fails, the container restarts.

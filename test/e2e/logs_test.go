@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/transport/websocket"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 )
 
 // The log of a container that ends immediately is complete.
@@ -115,7 +116,7 @@ func parseUptime(t *testing.T, s string) time.Duration {
 
 // TestLogs checks the options of log requests, the timestamps, and the order of the lines in stdout and stderr.
 //
-//test:lane e2e-quiet
+//test:lane e2e-quiet test-speed
 func TestLogs(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t, kube)
@@ -136,6 +137,7 @@ say late; sleep 1; say end`
 	boot := time.Now().Add(-uptime(t))
 	var plain []string // without timestamps
 	var stamps []time.Time
+	var delay time.Duration
 	// Docker reads stdout and stderr in parallel. On a busy machine, it may log a later line of one stream before an
 	// earlier line of the other. Within a stream, the order is right.
 	count := map[string]int{}    // lines by stream
@@ -148,10 +150,10 @@ say late; sleep 1; say end`
 		}
 		fields := strings.Fields(text)
 		written := boot.Add(parseUptime(t, fields[len(fields)-1]))
-		// On a busy machine, Docker adds the timestamp some time after the write.
-		if delay := at.Sub(written); delay < -100*time.Millisecond || delay > time.Second {
-			t.Errorf("%q: the timestamp is %s after the write, want at most 1s", line, delay)
+		if at.Sub(written) < -100*time.Millisecond {
+			t.Errorf("%q: the timestamp is before the write at %s", line, written)
 		}
+		delay = max(delay, at.Sub(written))
 		if i > 0 && at.Before(stamps[i-1]) {
 			t.Errorf("%q comes after a line with timestamp %s", line, stamps[i-1])
 		}
@@ -169,6 +171,7 @@ say late; sleep 1; say end`
 		}
 		plain, stamps = append(plain, strings.TrimSuffix(text, "\n")+"\n"), append(stamps, at)
 	}
+	speed.AtMost(t, "the longest delay from a write to its timestamp", delay, time.Second)
 	if len(plain) != 22 || count["out"] != 10 || count["err"] != 10 {
 		t.Fatalf("got %d lines, by stream %v; want 22 with 10 of each stream", len(plain), count)
 	}

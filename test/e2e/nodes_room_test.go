@@ -13,6 +13,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
@@ -108,9 +109,7 @@ func (f clientNodes) testOtherJobs(t *testing.T, ns string) {
 		return n.Status.Allocatable.Memory().Value() == leftMB<<20 && n.Status.Allocatable.Pods().Value() == 4 &&
 			n.Status.Capacity.Memory().Equal(*node.Status.Capacity.Memory())
 	})
-	if t.Log("the Node has followed after", time.Since(begin)); time.Since(begin) > patient(3*time.Second) {
-		t.Error("that is too slow")
-	}
+	speed.AtMost(t, "from a job to the Node's new offer", time.Since(begin), 3*time.Second)
 
 	// kube-scheduler does not know that Nomad reserves memory for each container without a request.
 	large := func(p *corev1.Pod) {

@@ -44,7 +44,7 @@ func newClientNodes(t *testing.T, on bool) clientNodes {
 
 // TestNodePerClient turns nodePerClient on, and then uses the Nodes. Each step leaves all clients ready.
 //
-//test:lane e2e-clusters
+//test:lane e2e-clusters test-speed
 func TestNodePerClient(t *testing.T) {
 	t.Parallel()
 	f := newClientNodes(t, false)

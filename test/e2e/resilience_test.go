@@ -18,6 +18,7 @@ import (
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/cli/devcluster"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 	"github.com/nomad-kubelet/nomad-kubelet/translate"
 )
@@ -69,7 +70,7 @@ const (
 
 // TestResilience stops one component after another while pods run.
 //
-//test:lane e2e-clusters
+//test:lane e2e-clusters test-speed
 func TestResilience(t *testing.T) {
 	t.Parallel()
 	h := newTestCluster(t, func(o *devcluster.Options) {
@@ -271,11 +272,7 @@ func (h *testCluster) testStandby(t *testing.T, ns string) {
 	h.kill(t, devcluster.NomadKubelet)
 	killed := time.Now()
 	h.runPod(t, ns, "taken-over", 30*time.Second)
-	took := time.Since(killed)
-	t.Logf("a pod created when the leader was killed was ready after %.1f s", took.Seconds())
-	if took > 20*time.Second {
-		t.Errorf("the second process ran the pod after %s, want at most 20s", took)
-	}
+	speed.AtMost(t, "from the kill of the leader to a ready pod", time.Since(killed), 20*time.Second)
 }
 
 // testOrphans starts the API server without its data. nomad-kubelet keeps the jobs of the lost pods for the time of

@@ -20,6 +20,7 @@ import (
 	"github.com/nomad-kubelet/nomad-kubelet/internal/config"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/contract/podns"
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	harness "github.com/nomad-kubelet/nomad-kubelet/test/internal/testbed"
 )
 
@@ -27,7 +28,7 @@ import (
 // and CoreDNS. The example's pods must reach each other by the names of their Services. At the end, nothing must be
 // left in the machine's network.
 //
-//test:lane test-netbridge-short
+//test:lane test-netbridge-short test-speed
 func TestDemo(t *testing.T) {
 	requireTools(t)
 	netlab.RequireRoot(t, "nomad", "dockerd", "containerd", "kube-apiserver", "kubelet", "nomad-kubelet", "kubectl",
@@ -229,9 +230,6 @@ func measureEndpoint(t *testing.T, c *devcluster.Cluster, kube *kubernetes.Clien
 			}
 		}
 	}
-	t.Logf("a new pod was a ready endpoint %s after the Deployment was scaled, "+
-		"and %s after its container started (rounded to seconds)", seen.Sub(began), seen.Sub(running))
-	if seen.Sub(running) > 10*time.Second {
-		t.Errorf("the pod was a ready endpoint %s after its container started, want at most 10s", seen.Sub(running))
-	}
+	t.Logf("a new pod was a ready endpoint %s after the Deployment was scaled", seen.Sub(began))
+	speed.AtMost(t, "from the second of the container's start to a ready endpoint", seen.Sub(running), 10*time.Second)
 }

@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/netlab"
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/agent"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/guard"
@@ -34,7 +35,7 @@ import (
 
 // TestNetbridge tests failures on one testbed, one after another. After each, the network must be as before.
 //
-//test:lane test-netbridge-short
+//test:lane test-netbridge-short test-speed
 func TestNetbridge(t *testing.T) {
 	b := newTestbed(t)
 	runSteps(t, b, b, []step[*testbed]{
@@ -53,7 +54,7 @@ func TestNetbridge(t *testing.T) {
 
 // Three agents and Consul share the cores here. Other tests beside them would decide the result.
 //
-//test:lane netbridge-alone
+//test:lane netbridge-alone test-speed
 func TestNewHosts(t *testing.T) {
 	b := newTestbed(t)
 	runSteps(t, b, b, []step[*testbed]{
@@ -368,21 +369,18 @@ func healed(t *testing.T, b *testbed, pods []*pod) {
 		c.on.Run(c.line)
 		c.restore()
 		var last time.Duration
-		for time.Since(began) < c.limit+2*time.Second {
+		for time.Since(began) < max(c.limit, last)+2*time.Second {
 			if seen, err := sourceSeen(pods[2].NS, pods[1].NS, pods[1].ip, 10); err != nil || seen != pods[2].ip {
-				last = time.Since(began)
+				if last = time.Since(began); last > time.Minute {
+					t.Fatalf("removed %s: a new connection still has the source %q and the error %v", c.what, seen, err)
+				}
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
 		_, lost, text := s.end()
-		t.Logf("removed %s: new connections failed for %s, %d packets of the existing one lost (%s)", c.what, last, lost,
-			text)
-		if last > c.limit {
-			t.Errorf("removed %s: new connections failed for %s, want at most %s", c.what, last, c.limit)
-		}
-		if lost > uint64(c.limit/time.Millisecond) {
-			t.Errorf("removed %s: %d packets lost, want at most %d", c.what, lost, c.limit/time.Millisecond)
-		}
+		speed.AtMost(t, "removed "+c.what+": new connections fail", last, c.limit)
+		// The stream has one packet for each millisecond.
+		speed.AtMost(t, "removed "+c.what+": the stream loses packets ("+text+")", time.Duration(lost)*time.Millisecond, c.limit)
 	}
 	b.waitAllSettled()
 }
@@ -450,10 +448,7 @@ func secondBlock(t *testing.T, b *testbed, pods []*pod) {
 	}
 	began := time.Now()
 	st := h.waitFor("second block", func(st agent.Status) bool { return len(st.Own.CIDRs) == 2 && st.Addresses == 26 })
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("got a second block after %s, want at most 5s", took)
-	}
-	t.Logf("got a second block after %s", time.Since(began))
+	speed.AtMost(t, "the claim of a second block", time.Since(began), 5*time.Second)
 	for _, o := range b.hosts {
 		o.waitFor("peer with two blocks",
 			func(o agent.Status) bool { return o.ID == h.id || len(o.Peers[h.id].CIDRs) == 2 && len(o.Drift) == 0 })
@@ -549,12 +544,9 @@ func newHosts(t *testing.T, b *testbed, _ []*pod) {
 		return took
 	}
 	check := func(took []time.Duration, how string) {
-		p50, last := took[len(took)/2], took[len(took)-1]
-		t.Logf("all hosts have a route to a new node after p50 %s, max %s with %s", p50, last, how)
 		// The goals on an idle machine are half of this.
-		if p50 > 300*time.Millisecond || last > time.Second {
-			t.Errorf("routes to a new node: got p50 %s, max %s with %s, want at most 300ms and 1s", p50, last, how)
-		}
+		speed.AtMost(t, "the median until all hosts have the route, with "+how, took[len(took)/2], 300*time.Millisecond)
+		speed.AtMost(t, "the longest of these", took[len(took)-1], time.Second)
 	}
 	few := measure(10, 20)
 	check(few, "few peers")

@@ -135,6 +135,15 @@ test-race: programs bin/runsc storage-programs ## Shuffle end-to-end tests, with
 		$(MAKE) -k -o programs $(RACE_LANES) TEST_FLAGS='-shuffle=on $(TEST_FLAGS)' || code=1; \
 	done; ! grep -r '' $(RACES) && exit $$code
 
+.PHONY: test-speed
+test-speed: export TEST_SPEED := 1
+test-speed: ## Compare the times that tests of CI only log with their limits, on an idle machine (as root, not in CI)
+test-speed: programs network-programs storage-programs packages bin/runsc
+	$(UNIT_TEST) -p 1 $$(grep -rl --include='*_test.go' internal/testing/speed ./internal ./netbridge ./nomadprovider | xargs dirname)
+	$(call e2e,$@) -parallel 1
+	PATH="$(CURDIR)/bin:$$PATH" NETBRIDGE=$(CURDIR)/bin $(call lanes,netbridge,$@)
+	$(call lanes,burst,$@)
+
 FUZZ ?= .
 FUZZ_TIME ?= 5m
 FUZZ_MIB ?= 2048

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/nomad-kubelet/nomad-kubelet/internal/testing/speed"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/fabric"
 	"github.com/nomad-kubelet/nomad-kubelet/netbridge/overlay/overlaytest"
 )
@@ -136,14 +137,9 @@ func TestWhatIsTouchedIsMended(t *testing.T) {
 		began := time.Now()
 		n.Run(c.line)
 		events.Await(c.want)
-		reported := time.Since(began)
+		speed.AtMost(t, "the report of "+c.line, time.Since(began), time.Second)
 		n.Ensure(b, overlaytest.Goal())
-		fixed := time.Since(began)
 		n.ExpectNoDrift(b, overlaytest.Goal())
-		if reported > time.Second {
-			t.Errorf("%s was reported after %s", c.line, reported)
-		}
-		t.Logf("%s: reported after %s, fixed after %s", c.line, reported, fixed)
 	}
 }
 
