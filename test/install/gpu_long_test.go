@@ -367,7 +367,7 @@ func (s gpuSite) testRestore(t *testing.T) {
 	takeOver("c-", "pod own/first")
 
 	forget(func() {
-		s.submitGPUJob(t, "named", a100, "", `"1s"`, `"1h"`, `"hold-gpus", `, `"sh", "-c", "trap '' TERM; exec hold-gpus $0", `)
+		s.submitGPUJob(t, "named", a100, "", `"1s"`, `"9m"`, `"hold-gpus", `, `"sh", "-c", "trap '' TERM; exec hold-gpus $0", `)
 		s.deviceOfJob(t, "named")
 	})
 	takeOver("t-", "Nomad allocation")
