@@ -343,13 +343,13 @@ func (s gpuSite) testRestore(t *testing.T) {
 		s.expect(t, "kubectl -n own exec "+name+" -- nvidia-smi", "^GPU-a100-0$")
 	}
 	// takeOver lets a new pod wait for the only container whose name has a prefix, and then ends that.
-	takeOver := func(prefix, holder string) {
+	takeOver := func(prefix, holder, next string) {
 		docker := "docker -H " + m.DockerHost()
 		id := s.expect(t, docker+" ps -q -f name=^"+prefix, `^\w+$`)
-		s.createPod(t, "own", "next", gpuPod(oneGPU, onA100))
-		s.expect(t, "kubectl -n own get pod next -o jsonpath={..message}", "GPU-a100-0 is still in use by "+holder)
+		s.createPod(t, "own", next, gpuPod(oneGPU, onA100))
+		s.expect(t, "kubectl -n own get pod "+next+" -o jsonpath={..message}", "GPU-a100-0 is still in use by "+holder)
 		s.sh(t, docker+" exec "+id+" touch /tmp/done")
-		s.expect(t, "kubectl -n own exec next -- nvidia-smi", "^GPU-a100-0$")
+		s.expect(t, "kubectl -n own exec "+next+" -- nvidia-smi", "^GPU-a100-0$")
 		s.sh(t, "kubectl -n own delete pods --all")
 		s.holders(t)
 	}
@@ -364,13 +364,13 @@ func (s gpuSite) testRestore(t *testing.T) {
 
 	forget(func() { startPod("first") })
 	s.sh(t, "kubectl -n own delete pod first --force --grace-period=0") // until then, kube-scheduler counts it
-	takeOver("c-", "pod own/first")
+	takeOver("c-", "pod own/first", "after-pod")
 
 	forget(func() {
 		s.submitGPUJob(t, "named", a100, "", `"1s"`, `"9m"`, `"hold-gpus", `, `"sh", "-c", "trap '' TERM; exec hold-gpus $0", `)
 		s.deviceOfJob(t, "named")
 	})
-	takeOver("t-", "Nomad allocation")
+	takeOver("t-", "Nomad allocation", "after-job")
 
 	forget(func() { startPod("second") })
 	s.runGPUJob(t, "whole", a100, "")
