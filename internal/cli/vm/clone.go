@@ -94,19 +94,24 @@ func cloneOf(m *machine, name string, ownSecret bool) (*appsv1.StatefulSet, []*c
 func (s *session) createClone(
 	ctx context.Context, set *appsv1.StatefulSet, secret *corev1.Secret, claims []*corev1.PersistentVolumeClaim,
 ) (m *machine, made []*corev1.PersistentVolumeClaim, err error) {
-	requests, cancel := cleanUpContext(ctx)
+	requests, cancel := creationContext(ctx)
 	defer cancel()
+	undo := func() error {
+		ctx, cancel := cleanUpContext(ctx)
+		defer cancel()
+		return s.deleteClaims(ctx, made)
+	}
 	for _, claim := range claims {
 		claim, err := s.kube.CoreV1().PersistentVolumeClaims(s.namespace).Create(requests, claim, metav1.CreateOptions{})
 		if err != nil {
-			return nil, nil, errors.Join(err, s.deleteClaims(requests, made))
+			return nil, nil, errors.Join(err, undo())
 		}
 		made = append(made, claim)
 	}
 	m, err = s.createSet(ctx, set, secret)
 	if status, answered := errors.AsType[*apierrors.StatusError](err); m == nil && answered &&
 		status.ErrStatus.Code < http.StatusInternalServerError {
-		err = errors.Join(err, s.deleteClaims(requests, made))
+		err = errors.Join(err, undo())
 	} else if m == nil {
 		err = fmt.Errorf("%w\nthe VM may exist. If %s lacks it, run kubectl delete pvc -n %s -l %s=%s, and try again",
 			err, s.hint("list"), s.namespace, labelVM, set.Name)

@@ -235,7 +235,7 @@ func (s *session) tryNew(
 // createSet creates the StatefulSet first. So whatever a kill leaves, `vm delete` finds it. If only the Secret fails,
 // createSet returns the VM with the error.
 func (s *session) createSet(ctx context.Context, set *appsv1.StatefulSet, secret *corev1.Secret) (*machine, error) {
-	ctx, cancel := cleanUpContext(ctx)
+	ctx, cancel := creationContext(ctx)
 	defer cancel()
 	set, err := s.kube.AppsV1().StatefulSets(s.namespace).Create(ctx, set, metav1.CreateOptions{})
 	if err != nil {

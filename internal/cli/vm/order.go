@@ -21,8 +21,12 @@ const (
 	cleanUpPatience = 10 * time.Second
 )
 
-// cleanUpContext returns a context that ends [cleanUpPatience] after ctx.
 func cleanUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanUpPatience)
+}
+
+// creationContext ends [cleanUpPatience] after ctx. Until then, a slow API server has the command's whole time.
+func creationContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(cleanUpPatience, cancel) })
 	return later, func() { stop(); cancel() }
